@@ -107,6 +107,15 @@ impl Redis {
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {
+    /// Returns the address of this end of the connection.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operating system does.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.get_ref().local_addr()
+    }
+
     /// Connects to the server at `address`.
     ///
     /// # Errors

@@ -224,7 +224,11 @@ async fn start(
     config.max_memory = memory::max_memory(args.max_memory);
     // `check::review` has logged the warnings.
     eviction::configure(&mut config, &args.evict, &args.cache);
-    let store = DD.start(cluster, config).await?;
+    let store = tokio::select! {
+        biased;
+        store = DD.start(cluster, config) => store?,
+        never = ports.reject_connections() => match never {},
+    };
     let address = cluster.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());
     let (node, id) = (cluster.node(), cluster.id());
@@ -232,7 +236,7 @@ async fn start(
     if let Some(secret_file) = &credentials.secret_file {
         secret_file.report(&store);
     }
-    let servers = ports.serve(&args, &store).await?;
+    let servers = ports.serve(&args, cluster, &store).await?;
     let publisher = store.clone();
     // The task exits when the store stops.
     tokio::spawn(async move { publisher.publish_profile().await });

@@ -1,7 +1,8 @@
 //! The state that the election and the tenure share, for the primary port or for one role.
 
+use std::mem::discriminant;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use crdt_core::ReplicaId;
 use dd_gossip::{Term, TermView};
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::{Config, Route};
+use crate::{Authenticator, Config, Route};
 
 /// Identifies a term, whether or not it is resigned.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,8 +35,9 @@ pub(crate) struct Candidate {
     pub(crate) status: Arc<Mutex<PrimaryStatus>>,
     /// The term in which this node is at either end of a broken link. A role has no links.
     pub(crate) broken_link: watch::Sender<Option<TermId>>,
-    /// When this process last resigned because of a broken link.
+    /// When this process last resigned because other nodes could not forward to it.
     pub(crate) handed_over_at: Mutex<Option<Instant>>,
+    pub(crate) authenticator: Option<Box<dyn Authenticator>>,
 }
 
 impl Candidate {
@@ -49,6 +51,7 @@ impl Candidate {
             status: Arc::default(),
             broken_link: watch::Sender::default(),
             handed_over_at: Mutex::default(),
+            authenticator: None,
         }
     }
 
@@ -94,35 +97,65 @@ impl Candidate {
         }
     }
 
-    /// Sends new connections to `route`, which leads to the node of `term`.
+    /// Returns true if other nodes would refuse to forward their clients to this one.
+    pub(crate) fn has_expired_certificate(&self) -> bool {
+        self.authenticator
+            .as_ref()
+            .is_some_and(|it| it.has_expired())
+    }
+
+    /// Sends new connections to `route`, which leads to the node of `term`. An outage goes on until that
+    /// node is known to pass its fences.
     pub(crate) fn route_to(&self, route: Route, term: &Term) {
         let Term { node, number, .. } = term;
         if self.role.is_none() {
             log!(info, %node, term = number, "routing clients to a new primary");
         }
-        *self.status.lock() = PrimaryStatus {
-            primary: Some((node.clone(), *number)),
-            ..PrimaryStatus::default()
-        };
+        let mut status = self.status.lock();
+        (status.primary, status.fence_time) = (Some((node.clone(), *number)), None);
+        drop(status);
+        self.report(Some(PrimaryOutage::Electing));
         self.route.send_replace(route);
     }
 
-    /// Stops routing connections, and reports `outage` as the reason.
-    pub(crate) fn route_nowhere(&self, outage: PrimaryOutage) {
+    /// Stops routing connections, and reports `outage` as the reason. New ones wait longer for a primary
+    /// if this `is_handover`.
+    pub(crate) fn route_nowhere(&self, outage: PrimaryOutage, is_handover: bool) {
         let mut status = self.status.lock();
-        status.primary = None;
-        status.fence_time = None;
+        (status.primary, status.fence_time) = (None, None);
         drop(status);
         self.report(Some(outage));
+        let next = match is_handover {
+            true => Route::Handover,
+            false => Route::Unknown,
+        };
         self.route.send_if_modified(|route| {
-            !matches!(std::mem::replace(route, Route::Unknown), Route::Unknown)
+            discriminant(&std::mem::replace(route, next)) != discriminant(route)
         });
+    }
+
+    /// Records that a fence has passed after `time`, which ends any outage.
+    pub(crate) fn record_fence(&self, time: Duration) {
+        let mut status = self.status.lock();
+        status.fence_time = Some(time);
+        status.fence_times.record(time);
+        // A primary that is handing over still passes fences.
+        if status.primary.is_some() {
+            (status.outage, status.has_served) = (None, true);
+        }
     }
 
     /// Reports the start, the new cause or the end of an outage.
     pub(crate) fn report(&self, outage: Option<PrimaryOutage>) {
+        use PrimaryOutage::{Electing, Unconfirmed};
         let mut status = self.status.lock();
-        let since = status.outage.take().map(|(_, since)| since);
-        status.outage = outage.map(|outage| (outage, since.unwrap_or_else(SystemTime::now)));
+        status.has_served |= outage.is_none();
+        status.outage = match (status.outage.take(), outage) {
+            (_, None) => None,
+            (None, Some(outage)) => Some((outage, SystemTime::now())),
+            // The elections that follow are not the cause.
+            (earlier @ Some((Unconfirmed, _)), Some(Electing)) => earlier,
+            (Some((_, since)), Some(outage)) => Some((outage, since)),
+        };
     }
 }

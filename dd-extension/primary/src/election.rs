@@ -71,8 +71,10 @@ impl<'a> Election<'a> {
             None if !candidate.config.has_members(view) => PrimaryOutage::TooFewMembers,
             None => PrimaryOutage::NoMajority,
         };
-        let is_candidate = outage == PrimaryOutage::Electing && candidate.store.is_ready();
-        candidate.route_nowhere(outage);
+        let is_electing = outage == PrimaryOutage::Electing;
+        let is_candidate = is_electing && candidate.store.is_ready();
+        let has_resigned = self.term.as_ref().is_some_and(|term| term.is_resigned);
+        candidate.route_nowhere(outage, is_electing && has_resigned);
         self.vacant_since = is_candidate.then(|| self.vacant_since.unwrap_or_else(Instant::now));
         self.vacant_since
             .is_some_and(|since| since.elapsed() >= RANK_DELAY * self.rank(&members))
@@ -121,7 +123,8 @@ impl<'a> Election<'a> {
     /// last primary goes last, because it is stopping or has failed.
     ///
     /// After a resignation, the ends of a broken link let all others go first. If the primary has
-    /// failed instead, all links to it are broken, and waiting would only delay the failover.
+    /// failed instead, all links to it are broken, and waiting would only delay the failover. A node
+    /// whose certificate has expired goes after all those, because it can only serve its own clients.
     fn rank(&self, members: &[Member]) -> u32 {
         let last = self.term.as_ref().map(|term| &term.node);
         let sort_key = |node| (Some(node) == last, node);
@@ -133,7 +136,10 @@ impl<'a> Election<'a> {
         if resigned.is_some_and(|term| broken_link == Some(TermId::of(term)))
             && holds!("ends-of-a-broken-link-campaign-last")
         {
-            before += live.count();
+            before += live.clone().count();
+        }
+        if self.candidate.has_expired_certificate() {
+            before += 2 * live.count();
         }
         u32::try_from(before).unwrap_or(u32::MAX)
     }

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::QUIET_TIME;
-use crate::beats::Beats;
+use crate::forwarding::Beats;
 
 /// How long commands may run after a fence has passed. Replies are safe either way. This only keeps
 /// a primary that was paused or cut off from making writes that it can't acknowledge.
@@ -128,6 +128,15 @@ impl Fences {
                 };
             }
         });
+    }
+
+    /// Returns the number of the last fence that has passed, if a later one is under way.
+    pub(crate) fn waiting_after(&self) -> Option<u64> {
+        let passed = match *self.progress.borrow() {
+            Progress::Passed { number, .. } => number,
+            Progress::Claimed | Progress::Ended => 0,
+        };
+        (self.begun.load(Ordering::SeqCst) > passed).then_some(passed)
     }
 
     /// Closes the connections that the members in `down` have forwarded. Their clients can't be

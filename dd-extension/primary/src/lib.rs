@@ -22,9 +22,8 @@
 //! | `election` | follows the primary's term, and claims the next one when it is vacant |
 //! | `tenure` | runs the fences while this node is the primary, and resigns |
 //! | `gate` | lets one connection wait for fences |
-//! | `forward` | routes a new connection, and copies its bytes to and from the primary |
-//! | `link`, `beats` | the forwarder's and the primary's end of the connection that they watch |
-//! | `header` | begins a connection to the primary |
+//! | `watchdog` | notices a fence that does not pass |
+//! | `forwarding` | routes a new connection, and copies its bytes to and from the primary |
 
 /// Logs with the `tracing` macro for the given level, using this crate's log target.
 macro_rules! log {
@@ -33,15 +32,13 @@ macro_rules! log {
     };
 }
 
-mod beats;
 mod candidate;
 mod election;
-mod forward;
+mod forwarding;
 mod gate;
-mod header;
-mod link;
 mod role;
 mod tenure;
+mod watchdog;
 
 use std::io;
 use std::pin::Pin;
@@ -51,14 +48,18 @@ use std::time::Duration;
 use crdt_core::holds;
 use dd_gossip::{Side, Term, TermView};
 use dd_store::{Consistency, PrimaryStatus, Store};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::candidate::{Candidate, TermId};
 use crate::election::Election;
+use crate::forwarding::Link;
 use crate::gate::Fences;
-use crate::link::Link;
 use crate::tenure::Tenure;
 
+pub use crate::forwarding::{Addresses, Admitted, Authenticating, Authenticator};
 pub use crate::gate::{Closed, Gate};
 pub use crate::role::{
     CampaignError, FencingToken, LeaderChanges, LeaderGuard, LeadershipLost, MAX_ROLE_NAME,
@@ -139,6 +140,8 @@ pub type Dial = Box<dyn Fn(&str, u16) -> Dialing + Send + Sync>;
 enum Route {
     /// No primary is known.
     Unknown,
+    /// The primary has resigned, and a successor is about to be elected.
+    Handover,
     /// This node holds the term.
     Local(Arc<Fences>),
     /// Another node holds the term.
@@ -163,15 +166,29 @@ pub struct Primary {
     candidate: Arc<Candidate>,
     dial: Dial,
     link: Link,
+    /// Each listener holds a receiver.
+    must_stop_listening: watch::Sender<()>,
+    /// When a failed dial was last logged.
+    dial_logged_at: Mutex<Option<Instant>>,
 }
 
 impl Primary {
-    /// Creates a port that knows no primary until it [runs](Self::run).
-    pub fn new(store: Store, config: Config, dial: Dial) -> Self {
+    /// Creates a port that knows no primary until it [runs](Self::run). Without an `authenticator`,
+    /// it forwards in plain text.
+    pub fn new(
+        store: Store,
+        config: Config,
+        dial: Dial,
+        authenticator: Option<Box<dyn Authenticator>>,
+    ) -> Self {
+        let mut candidate = Candidate::new(store, config, None);
+        candidate.authenticator = authenticator;
         Self {
-            candidate: Arc::new(Candidate::new(store, config, None)),
+            candidate: Arc::new(candidate),
             dial,
             link: Link::default(),
+            must_stop_listening: watch::Sender::default(),
+            dial_logged_at: Mutex::default(),
         }
     }
 
@@ -202,13 +219,14 @@ impl Primary {
     /// Holds the blocking pops of this node's connections, and serves their other commands for up to
     /// a second. Then closes them once their replies are sent, and resigns if this is the primary.
     pub async fn stop(&self) {
+        self.candidate.status.lock().is_stopping = true;
         let mut routes = self.candidate.route.subscribe();
         let route = routes.borrow_and_update().clone();
         let wind_down = async {
             match route {
                 Route::Local(fences) => fences.wind_down().await,
                 Route::Remote(remote) => self.link.wind_down(TermId::of(&remote.term)).await,
-                Route::Unknown | Route::Stopped => {}
+                Route::Unknown | Route::Handover | Route::Stopped => {}
             }
         };
         // A new route closes the connections anyway.
@@ -217,8 +235,16 @@ impl Primary {
             () = wind_down => {}
             _ = routes.changed() => {}
         }
+        self.must_stop_listening.send_replace(());
+        self.must_stop_listening.closed().await;
         self.candidate.is_stopping.send_replace(true);
         self.candidate.is_stopping.closed().await;
+    }
+
+    /// Returns a receiver that changes when the port must stop listening. [`stop`](Self::stop) closes no
+    /// connection until it is dropped, so that a load balancer passes each reconnect to another node.
+    pub fn must_stop_listening(&self) -> watch::Receiver<()> {
+        self.must_stop_listening.subscribe()
     }
 
     /// Returns the state of the port.

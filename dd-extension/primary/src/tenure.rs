@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::candidate::{Candidate, TermId};
 use crate::gate::Fences;
+use crate::watchdog::watch_fences;
 use crate::{POLL_INTERVAL, ROLE_STEP_DOWN_TIME, Route};
 
 /// How long a stopping primary waits for its clients to take their last replies.
@@ -22,7 +23,7 @@ const CLOSE_AFTER_PROBES: u32 = 5;
 /// Probe intervals without a beat after which the primary hands over. A member that has failed is
 /// suspected before then.
 const HANDOVER_AFTER_PROBES: u32 = 12;
-/// Minimum time between two handovers of one process for a broken link. If no node reaches all
+/// Minimum time between two such handovers of one process. If no node reaches all
 /// others, the role would otherwise keep moving.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -33,6 +34,8 @@ enum End {
     Stopping,
     #[error("{0} is up but can't reach this node's port: check the network between them")]
     BrokenLink(NodeId),
+    #[error("its certificate has expired, so other nodes can't forward to it: renew it")]
+    Expired,
     #[error("another process has claimed a later term")]
     Deposed,
     #[error("this node has reset its replica")]
@@ -44,10 +47,17 @@ enum End {
     #[error("a majority did not answer: {0}")]
     NoQuorum(#[from] BarrierError),
     #[error(
-        "no majority has confirmed it for {ROLE_STEP_DOWN_TIME:?}: check the network and the \
-         disks, and that all members use the same durability mode"
+        "no majority has confirmed it for {0:.0?}: check the network and the disks, and that all \
+         members use the same durability mode"
     )]
-    Unconfirmed,
+    Unconfirmed(Duration),
+}
+
+impl End {
+    /// Returns true if the tenure has drained, and still has a majority.
+    fn is_planned(&self) -> bool {
+        matches!(self, Self::Stopping | Self::BrokenLink(_) | Self::Expired)
+    }
 }
 
 pub(crate) struct Tenure {
@@ -75,12 +85,13 @@ impl Tenure {
         let steps_down = candidate.role.is_some() && holds!("unconfirmed-leader-steps-down");
         let end = tokio::select! {
             biased;
-            () = self.fences.stalled(ROLE_STEP_DOWN_TIME), if steps_down => End::Unconfirmed,
+            () = self.fences.stalled(ROLE_STEP_DOWN_TIME), if steps_down => End::Unconfirmed(ROLE_STEP_DOWN_TIME),
             end = self.run_fences() => end,
             end = self.watch_cluster(), if candidate.role.is_none() => end,
             end = self.watch_role() => end,
+            time = watch_fences(candidate, &self.fences), if candidate.role.is_none() => End::Unconfirmed(time),
             () = self.drain_on_stop() => End::Stopping,
-            end = self.drain_on_broken_link(), if candidate.role.is_none() => end,
+            end = self.drain_if_unreachable(), if candidate.role.is_none() => end,
         };
         let term = self.term.number;
         // When all nodes stop together, the last fence finds no majority. Nothing is wrong then.
@@ -91,7 +102,7 @@ impl Tenure {
             (Some(role), true) => log!(info, role, term, "this node gives up its role"),
             (Some(role), false) => log!(warn, role, term, reason = %end, "this node lost its role"),
         }
-        candidate.route_nowhere(PrimaryOutage::Electing);
+        candidate.route_nowhere(PrimaryOutage::Electing, end.is_planned());
         self.fences.end().await;
         self.resign(&end).await;
         candidate.role.iter().for_each(|role| role.count_tenure(-1));
@@ -109,27 +120,25 @@ impl Tenure {
         }
     }
 
-    /// Repeats a fence until it passes. Gives up once the other nodes may have elected a successor.
+    /// Repeats a fence until it passes. The caller decides when that has taken too long.
     async fn fence_with_retries(&self) -> Result<(), End> {
         let first = Instant::now();
         loop {
             let fence = self.fences.begin();
             match self.fence().await {
                 Ok(()) => {
-                    self.candidate.status.lock().fence_time = Some(first.elapsed());
+                    self.candidate.record_fence(first.elapsed());
                     self.fences.pass(fence);
                     return Ok(());
                 }
-                Err(End::NoQuorum(_)) if self.may_retry(first) => sleep(POLL_INTERVAL).await,
+                Err(End::NoQuorum(_)) if self.may_retry() => sleep(POLL_INTERVAL).await,
                 Err(end) => return Err(end),
             }
         }
     }
 
-    fn may_retry(&self, first_attempt: Instant) -> bool {
-        let is_overdue = first_attempt.elapsed() >= self.candidate.config.detection_time()
-            && holds!("failing-primary-resigns");
-        !is_overdue && !*self.candidate.is_stopping.borrow() && holds!("failed-fence-is-retried")
+    fn may_retry(&self) -> bool {
+        !*self.candidate.is_stopping.borrow() && holds!("failed-fence-is-retried")
     }
 
     /// Waits until a majority has everything that this node has seen, and then checks with a
@@ -209,30 +218,34 @@ impl Tenure {
         }
     }
 
-    /// Waits until a member is up but its beats don't arrive. Then drains as for a stop, so that a
-    /// node which reaches both of us can take over.
-    async fn drain_on_broken_link(&self) -> End {
+    /// Waits until a member is up but its beats don't arrive, or our certificate expires. Then drains
+    /// as for a stop, so that a node which the others can forward to takes over.
+    async fn drain_if_unreachable(&self) -> End {
         let candidate = &self.candidate;
         let silence = HANDOVER_AFTER_PROBES * candidate.config.probe;
-        let node = loop {
+        let end = loop {
             sleep(candidate.config.probe / 2).await;
             let last = *candidate.handed_over_at.lock();
-            let is_too_soon = last.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
-                && holds!("handovers-are-rate-limited");
+            if last.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
+                && holds!("handovers-are-rate-limited")
+            {
+                continue;
+            }
             if let Some(node) = self.fences.beats.behind_broken_link(silence)
-                && !is_too_soon
                 && holds!("broken-link-moves-the-primary")
             {
-                break node;
+                let term = TermId::of(&self.term);
+                candidate.broken_link.send_replace(Some(term));
+                break End::BrokenLink(node);
+            } else if candidate.has_expired_certificate() && candidate.config.nodes > 1 {
+                break End::Expired;
             }
         };
         *candidate.handed_over_at.lock() = Some(Instant::now());
-        let term = TermId::of(&self.term);
-        candidate.broken_link.send_replace(Some(term));
         self.fences.wind_down().await;
-        candidate.route_nowhere(PrimaryOutage::Electing);
+        candidate.route_nowhere(PrimaryOutage::Electing, true);
         self.fences.drain(DRAIN_TIME).await;
-        End::BrokenLink(node)
+        end
     }
 
     /// Marks the term as resigned, so that a successor need not wait for the failure detector. This
@@ -240,7 +253,7 @@ impl Tenure {
     async fn resign(&self, end: &End) {
         let Candidate { store, config, .. } = &*self.candidate;
         // Some writes have had no fence, such as blocking pops. The successor must start with them.
-        if matches!(end, End::Stopping | End::BrokenLink(_))
+        if end.is_planned()
             && let Err(error) = store.confirmed_seen(config.quorum()).await
         {
             log!(warn, %error, "failed to hand over the primary's last writes; they merge later");

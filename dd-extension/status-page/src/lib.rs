@@ -14,7 +14,7 @@
 //! | `/changes?prefix=…` | Key changes as server-sent events. `data` has the same format as `/value.json`, with no values if the key is gone. A `reset` event is followed by the full state. |
 //! | `/metrics` | The [metrics](dd_store::metrics) |
 //! | `/healthz` | 200 while the store is running, 503 after it has stopped |
-//! | `/readyz?max_age=…&peers=…` | 200 once the store has caught up, and 503 with the reason until then. With `max_age`, also 503 on a read replica that has had no source for more than that many seconds. With `peers`, also 503 while fewer than that many other members are connected. |
+//! | `/readyz?max_age=…&peers=…&primary=1` | 200 once the store has caught up, and 503 with the reason until then. With `max_age`, also 503 on a read replica that has had no source for more than that many seconds. With `peers`, also 503 while fewer than that many other members are connected. With `primary=1`, also 503 unless the primary port of `dd-node` leads to a serving primary. |
 //!
 //! Anyone who can reach the server can read the whole store, so listen on a loopback address or
 //! behind an authenticating proxy. For access from other machines, [`StatusPage::serve_metrics`]

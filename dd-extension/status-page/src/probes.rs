@@ -21,11 +21,12 @@ pub(super) fn healthy(store: &Store) -> Result<Reply, RequestError> {
 
 /// Handles `/readyz`. A read replica that has lost its source stays ready for `max_age` seconds, or
 /// indefinitely if the query has no `max_age`. With `peers`, a node is only ready while that many
-/// other members are connected.
+/// other members are connected. With `primary`, its primary port must lead to a serving primary.
 pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
     check(store)?;
     let max_age = number(query, "max_age", "a number of seconds")?;
     let needed = number(query, "peers", "a number of members")?;
+    let needs_primary = number(query, "primary", "0 or 1")?.is_some_and(|it| it > 0);
     if let Some(needed @ 1..) = needed.filter(|_| store.is_ready()) {
         let status = store.status()?;
         let connected = status.replica.peers.iter().filter(|peer| {
@@ -54,6 +55,16 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
         return Ok(Reply::line(status, &why));
     }
     let readiness = store.readiness();
+    if readiness == Readiness::Ready && needs_primary {
+        let no_port = Some("this node has no --redis-primary port".to_owned());
+        if let Some(why) = store
+            .primary_status()
+            .map_or(no_port, |it| it.unavailability())
+        {
+            let why = format!("this node leads to no primary: {why}");
+            return Ok(Reply::line(StatusCode::SERVICE_UNAVAILABLE, &why));
+        }
+    }
     let status = match readiness {
         Readiness::Ready => StatusCode::OK,
         _ => StatusCode::SERVICE_UNAVAILABLE,

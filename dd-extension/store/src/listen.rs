@@ -44,47 +44,73 @@ pub fn is_reserved(_: &TcpStream) -> bool {
 
 /// Binds a TCP listener to `address`. A listener on `[::]` also accepts IPv4 clients.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    begin_listening(bind(address)?)
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // Allow reusing the port of a process that has just exited. On Windows, this option would let
-    // two listeners bind the same port.
-    #[cfg(not(windows))]
-    socket.set_reuseaddr(true)?;
     enable_dual_stack(SockRef::from(&socket), address);
-    let bound = socket
-        .bind(address)
-        .and_then(|()| socket.listen(LISTEN_BACKLOG));
-    bound.map_err(|error| match error.kind() {
+    allow_reuse(&socket, true)?;
+    socket.bind(address).map_err(explain_in_use)?;
+    // Linux would let another socket bind the port for as long as neither listens.
+    allow_reuse(&socket, false)?;
+    Ok(socket)
+}
+
+fn begin_listening(socket: TcpSocket) -> io::Result<TcpListener> {
+    allow_reuse(&socket, true)?;
+    socket.listen(LISTEN_BACKLOG).map_err(explain_in_use)
+}
+
+/// Allows reusing the port of a process that has just exited. On Windows, the option would let two
+/// listeners bind the same port.
+fn allow_reuse(socket: &TcpSocket, is_allowed: bool) -> io::Result<()> {
+    socket.set_reuseaddr(is_allowed && !cfg!(windows))
+}
+
+fn explain_in_use(error: io::Error) -> io::Error {
+    match error.kind() {
         ErrorKind::AddrInUse => io::Error::new(ErrorKind::AddrInUse, ADDRESS_IN_USE),
         _ => error,
-    })
+    }
 }
 
-/// The listeners of one server: a single one, or one for each loopback address.
+/// A port that is bound, but still refuses connections, so that clients try another node.
 #[derive(Debug)]
-pub struct Listeners {
-    first: TcpListener,
-    second: Option<TcpListener>,
+pub struct BoundPort {
+    first: TcpSocket,
+    second: Option<TcpSocket>,
 }
 
-impl Listeners {
-    /// Listens on `port` of both 127.0.0.1 and ::1, since clients resolve `localhost` to either.
-    /// Port 0 picks a free port.
+impl BoundPort {
+    /// Binds `address`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address is in use, or is not one of this machine.
+    pub fn at(address: SocketAddr) -> io::Result<Self> {
+        let (first, second) = (bind(address)?, None);
+        Ok(Self { first, second })
+    }
+
+    /// Binds `port` of both 127.0.0.1 and ::1, since clients resolve `localhost` to either. Port 0
+    /// picks a free port.
     ///
     /// # Errors
     ///
     /// Fails if 127.0.0.1 exists and cannot be bound, or if neither address exists.
     pub fn localhost(port: u16) -> io::Result<Self> {
-        let first = match listen((Ipv4Addr::LOCALHOST, port).into()) {
+        let first = match bind((Ipv4Addr::LOCALHOST, port).into()) {
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
-                return listen((Ipv6Addr::LOCALHOST, port).into()).map(Self::from);
+                return Self::at((Ipv6Addr::LOCALHOST, port).into());
             }
             first => first?,
         };
         let address = SocketAddr::from((Ipv6Addr::LOCALHOST, first.local_addr()?.port()));
-        let second = match listen(address) {
+        let second = match bind(address) {
             Ok(second) => Some(second),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 log!(warn, %address, %error, "listening on 127.0.0.1 only; clients of localhost may reach another program");
@@ -96,6 +122,36 @@ impl Listeners {
             }
         };
         Ok(Self { first, second })
+    }
+
+    /// Starts to accept connections.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operating system refuses.
+    pub fn listen(self) -> io::Result<Listeners> {
+        Ok(Listeners {
+            first: begin_listening(self.first)?,
+            second: self.second.map(begin_listening).transpose()?,
+        })
+    }
+}
+
+/// The listeners of one server: a single one, or one for each loopback address.
+#[derive(Debug)]
+pub struct Listeners {
+    first: TcpListener,
+    second: Option<TcpListener>,
+}
+
+impl Listeners {
+    /// Listens on the addresses of [`BoundPort::localhost`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like that function.
+    pub fn localhost(port: u16) -> io::Result<Self> {
+        BoundPort::localhost(port)?.listen()
     }
 
     /// Returns the address of the first listener.
@@ -155,6 +211,16 @@ mod tests {
         let error = listen(first.local_addr().unwrap()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AddrInUse);
         assert!(error.to_string().contains("another port"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_bound_port_is_taken_but_refuses_connections() {
+        let bound = BoundPort::at("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = bound.first.local_addr().unwrap();
+        assert_eq!(listen(address).unwrap_err().kind(), ErrorKind::AddrInUse);
+        assert!(TcpStream::connect(address).await.is_err());
+        let _listener = bound.listen().unwrap();
+        TcpStream::connect(address).await.unwrap();
     }
 
     #[tokio::test]

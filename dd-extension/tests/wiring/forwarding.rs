@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::sleep;
 
 use crate::machine::{MILLISECOND, SECOND, simulate, timed};
-use crate::node::{Node, soon};
+use crate::node::{Node, id, soon};
 use crate::primary::{claim, open_port_with};
 use crate::values::MB;
 
@@ -20,7 +20,7 @@ const ALL: [&str; 3] = ["a", "b", "c"];
 const HEADER_LEN: usize = ReplicaId::LEN + 3;
 
 /// Lets `node` forward the `client` connection. Returns the primary's end, after the header.
-async fn forward(node: &Node, mut client: DuplexStream) -> DuplexStream {
+async fn forward(node: &Node, client: DuplexStream) -> DuplexStream {
     let latest = Arc::new(Mutex::new(None));
     let accepted = Arc::clone(&latest);
     let dial: Dial = Box::new(move |_, _| {
@@ -31,7 +31,7 @@ async fn forward(node: &Node, mut client: DuplexStream) -> DuplexStream {
     let port = open_port_with(node, 3, dial);
     // The port's first connection is its link.
     sleep(SECOND).await;
-    tokio::spawn(async move { port.accept(&mut client, b'*', || ()).await });
+    tokio::spawn(async move { port.accept(Box::new(client), b'*', None, || ()).await });
     sleep(MILLISECOND).await;
     let mut upstream = latest.lock().take().unwrap();
     soon(upstream.read_exact(&mut [0; HEADER_LEN]))
@@ -88,5 +88,26 @@ fn a_primary_that_has_never_echoed_is_not_timed_out() {
         sleep(20 * SECOND).await;
         client.write_all(b"*").await.unwrap();
         assert_eq!(soon(primary.read_u8()).await.unwrap(), b'*');
+    });
+}
+
+#[test]
+fn only_a_process_that_has_said_so_forwards_in_plain_text() {
+    simulate(async |machine| {
+        let [a, _b, mut c] = machine.listed(ALL, StoreConfig::default()).await;
+        let mut last = None;
+        for is_old in [true, false] {
+            c.dd.stop().await.unwrap();
+            drop(c);
+            sleep(10 * SECOND).await;
+            let stopped = last.map(|(process, _)| (process, false));
+            assert_eq!(a.store.plain_forwarder(&id("c")).await, stopped);
+            machine.tap("a").lock().hides_secure_forwarding = is_old;
+            c = machine.start("c", &ALL, StoreConfig::default()).await;
+            sleep(SECOND).await;
+            last = is_old.then(|| (c.store.replica_id(), true));
+            assert_eq!(a.store.plain_forwarder(&id("c")).await, last);
+            assert_eq!(a.store.plain_forwarder(&id("b")).await, None);
+        }
     });
 }

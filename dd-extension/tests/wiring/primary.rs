@@ -29,7 +29,7 @@ pub(crate) fn open_port_with(node: &Node, nodes: usize, dial: Dial) -> Arc<Prima
         port: 6380,
         probe: SECOND / 2,
     };
-    let port = Primary::new(node.store.clone(), config, dial);
+    let port = Primary::new(node.store.clone(), config, dial, None);
     let port = Arc::new(port);
     let running = Arc::clone(&port);
     tokio::spawn(inherit(async move { running.run().await }));
@@ -40,10 +40,11 @@ pub(crate) fn open_port_with(node: &Node, nodes: usize, dial: Dial) -> Arc<Prima
 async fn connect(port: &Primary) -> Gate {
     until(|| port.status().primary.is_some()).await;
     let gate = port
-        .accept(&mut empty(), b'*', || ())
+        .accept(Box::new(empty()), b'*', None, || ())
         .await
         .unwrap()
-        .unwrap();
+        .unwrap()
+        .gate;
     soon(gate.open()).await.unwrap();
     gate
 }
@@ -164,7 +165,11 @@ fn a_stopping_primary_lets_its_connections_finish() {
         let ((), took) = timed(gate.closing()).await;
         assert!(took <= 100 * MILLISECOND, "{took:?}");
         assert_eq!(gate.open().now_or_never(), Some(Err(Closed)));
-        assert!(port.accept(&mut empty(), b'*', || ()).await.is_err());
+        assert!(
+            port.accept(Box::new(empty()), b'*', None, || ())
+                .await
+                .is_err()
+        );
         assert_eq!(gate.fence().await, Ok(()));
         assert!(port.status().fence_time.is_some());
         let ((), took) = timed(gate.ended()).await;
@@ -179,7 +184,8 @@ fn a_stopping_primary_lets_its_connections_finish() {
         soon(port.stop()).await;
         assert_eq!(port.status().fence_time, None);
         assert!(matches!(
-            port.accept(&mut empty(), b'*', || ()).now_or_never(),
+            port.accept(Box::new(empty()), b'*', None, || ())
+                .now_or_never(),
             Some(Err(_))
         ));
         assert!(a.store.term().await.term.unwrap().is_resigned);

@@ -15,6 +15,8 @@ use tokio::time::{Sleep, sleep};
 const FEATURES: u8 = 13;
 /// The byte and the bit of that frame that stand for the primary port.
 const KNOWS_TERM: (usize, u8) = (12, 0x20);
+/// The same for forwarding over TLS.
+const FORWARDS_SECURELY: (usize, u8) = (12, 0x10);
 
 /// The settings and observations of one node's transport.
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub(crate) struct Tap {
     pub(crate) corrupts: bool,
     /// Makes the peers that connect from now on look like a version without the primary port.
     pub(crate) hides_term_support: bool,
+    /// The same for a version that forwards in plain text.
+    pub(crate) hides_secure_forwarding: bool,
     /// The nodes that the store has stopped dialling.
     pub(crate) forgotten: Vec<NodeId>,
     /// The most frames that the store has sent without checking for input.
@@ -83,10 +87,15 @@ impl Transport for Tapped {
         let mut event = ready!(self.inner.poll_event(cx));
         if let TransportEvent::Frame { frame, .. } = &mut event {
             self.pause = (!tap.frame_time.is_zero()).then(|| Box::pin(sleep(tap.frame_time)));
-            if tap.hides_term_support && frame[1] == FEATURES {
-                let mut bytes = frame.to_vec();
-                bytes[KNOWS_TERM.0] &= !KNOWS_TERM.1;
-                *frame = bytes.into();
+            for (hides, (byte, bit)) in [
+                (tap.hides_term_support, KNOWS_TERM),
+                (tap.hides_secure_forwarding, FORWARDS_SECURELY),
+            ] {
+                if hides && frame[1] == FEATURES {
+                    let mut bytes = frame.to_vec();
+                    bytes[byte] &= !bit;
+                    *frame = bytes.into();
+                }
             }
             if tap.corrupts
                 && let Some(at) = frame.windows(5).position(|word| word == b"right")

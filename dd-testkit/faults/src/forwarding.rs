@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use dd_primary::{Dial, Upstream};
+use dd_primary::{Authenticating, Authenticator, Dial, Upstream};
+use dd_store::NodeId;
 use dd_store::types::ReplicaId;
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex, split,
@@ -21,8 +22,65 @@ use crate::world::World;
 
 /// Maximum number of bytes that cross the network at once, and that a sender can buffer.
 const WINDOW: usize = 64 * 1024;
-/// The start of a connection that carries beats instead of a client's commands.
-const LINK_HEADER: [u8; 1 + ReplicaId::LEN] = [0xff; 1 + ReplicaId::LEN];
+/// The start of a plain connection that carries beats instead of a client's commands.
+const PLAIN_LINK: [u8; 1 + ReplicaId::LEN] = [0xff; 1 + ReplicaId::LEN];
+
+/// Returns true if `bytes` is the header of a link. A secure one has its purpose, the ID of a process,
+/// and no addresses.
+fn is_link_header(bytes: &[u8]) -> bool {
+    bytes.starts_with(&PLAIN_LINK)
+        || matches!(bytes, [2, process @ .., 0] if process.len() == ReplicaId::LEN)
+}
+
+/// Stands in for TLS, whose handshakes differ from run to run. The nodes just exchange their names.
+pub(crate) struct Names {
+    pub(crate) own: NodeId,
+    pub(crate) has_expired: Arc<AtomicBool>,
+}
+
+impl Names {
+    async fn exchange(&self, stream: &mut Box<dyn Upstream>) -> io::Result<NodeId> {
+        if self.has_expired() {
+            return Err(io::Error::other("the certificate has expired"));
+        }
+        let own = self.own.as_str().as_bytes();
+        stream
+            .write_all(&[&[own.len() as u8], own].concat())
+            .await?;
+        let mut name = vec![0; stream.read_u8().await?.into()];
+        stream.read_exact(&mut name).await?;
+        String::from_utf8_lossy(&name)
+            .parse()
+            .map_err(io::Error::other)
+    }
+}
+
+impl Authenticator for Names {
+    fn connect<'a>(
+        &'a self,
+        mut stream: Box<dyn Upstream>,
+        node: &'a NodeId,
+    ) -> Authenticating<'a, Box<dyn Upstream>> {
+        Box::pin(async move {
+            assert_eq!(self.exchange(&mut stream).await?, *node);
+            Ok(stream)
+        })
+    }
+
+    fn accept(
+        &self,
+        mut stream: Box<dyn Upstream>,
+    ) -> Authenticating<'_, (Box<dyn Upstream>, NodeId)> {
+        Box::pin(async move {
+            let node = self.exchange(&mut stream).await?;
+            Ok((stream, node))
+        })
+    }
+
+    fn has_expired(&self) -> bool {
+        self.has_expired.load(Ordering::Relaxed)
+    }
+}
 
 /// Returns the function with which a process of `node` connects to other nodes.
 pub(crate) fn dialer(world: &Rc<World>, node: usize) -> Dial {
@@ -146,7 +204,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if bytes.starts_with(&LINK_HEADER) {
+        if is_link_header(bytes) {
             self.is_link.store(true, Ordering::Relaxed);
         }
         Pin::new(&mut self.stream).poll_write(cx, bytes)

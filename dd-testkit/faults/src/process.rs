@@ -3,6 +3,7 @@
 use std::cell::{Cell, OnceCell};
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dd_gossip::Transport;
@@ -17,6 +18,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 
 use crate::checks::Excuse;
+use crate::forwarding::Names;
 use crate::health::Trouble;
 
 /// Maximum number of connections that the server has not accepted yet.
@@ -43,6 +45,7 @@ pub(crate) struct Process {
     pub(crate) is_draining: Cell<bool>,
     /// Whether the process stays out of elections, as one without `--redis-primary` does.
     pub(crate) lacks_primary_port: Cell<bool>,
+    pub(crate) has_expired_certificate: Arc<AtomicBool>,
     /// A callback that runs just before a graceful stop. It is skipped if the process is not
     /// serving clients.
     pub(crate) before_stop: Cell<Option<Box<dyn FnOnce()>>>,
@@ -71,6 +74,7 @@ impl Process {
             at_ceiling: Cell::default(),
             is_draining: Cell::new(false),
             lacks_primary_port: Cell::new(false),
+            has_expired_certificate: Arc::default(),
             before_stop: Cell::new(None),
             data: DistributedData::new(),
             started: OnceCell::new(),
@@ -110,7 +114,7 @@ impl Process {
         &self,
         node: SimulatedNode<'_>,
         transport: Box<dyn Transport>,
-        dial: Dial,
+        (dial, has_certificate): (Dial, bool),
         config: StoreConfig,
     ) -> Result<(), Box<dyn Error>> {
         let primary_config = dd_primary::Config {
@@ -124,7 +128,12 @@ impl Process {
             let store = self.data.start(&cluster, config).await?;
             let (listener, incoming) = channel(LISTEN_BACKLOG);
             let (primary_listener, for_primary) = channel(LISTEN_BACKLOG);
-            let primary = Arc::new(Primary::new(store.clone(), primary_config, dial));
+            let names = Box::new(Names {
+                own: store.node().clone(),
+                has_expired: Arc::clone(&self.has_expired_certificate),
+            });
+            let names = has_certificate.then_some(names as _);
+            let primary = Arc::new(Primary::new(store.clone(), primary_config, dial, names));
             let primary_port = Some((Arc::clone(&primary), for_primary));
             let server = serve_ports_in_memory(store.clone(), incoming, primary_port);
             tokio::spawn(inherit(server));

@@ -86,6 +86,7 @@ pub(crate) struct Settings {
     pub(crate) membership: SwimTiming,
     pub(crate) removal_grace: Duration,
     pub(crate) has_directories: bool,
+    pub(crate) has_certificates: bool,
 }
 
 impl Settings {
@@ -97,6 +98,7 @@ impl Settings {
             membership: SwimTiming::default(),
             removal_grace: Duration::MAX,
             has_directories: true,
+            has_certificates: true,
         };
         settings.set_memory_limit(MEMORY_LIMIT);
         settings
@@ -205,6 +207,7 @@ pub(crate) struct World {
     membership: SwimTiming,
     removal_grace: Duration,
     has_directories: bool,
+    has_certificates: bool,
     pub(crate) phase: Cell<Phase>,
     pub(crate) outage: Cell<Option<Outage>>,
     /// The node of each burst that the nemesis has requested so far.
@@ -241,6 +244,7 @@ impl World {
             membership,
             removal_grace,
             has_directories,
+            has_certificates,
         } = settings;
         let machine = |index| Machine {
             name: format!("n{index}").parse().expect("the name is valid"),
@@ -272,6 +276,8 @@ impl World {
             membership,
             removal_grace,
             has_directories,
+            // One seed in four stands for a cluster with a custom transport.
+            has_certificates: has_certificates && seed % 4 != 3,
             phase: Cell::new(Phase::Running),
             outage: Cell::new(None),
             bursts: RefCell::default(),
@@ -377,7 +383,8 @@ impl World {
                 removal_grace: world.removal_grace,
                 region: None,
             };
-            let boot = process.boot(settings, transport, dialer(&world, node), config);
+            let forwarding = (dialer(&world, node), world.has_certificates);
+            let boot = process.boot(settings, transport, forwarding, config);
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
             }

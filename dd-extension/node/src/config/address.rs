@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::{fmt, io};
 
-use dd_store::by_bytes::{Listeners, listen};
+use dd_store::by_bytes::BoundPort;
 
 /// The address of one of the node's TCP servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,10 +31,10 @@ impl TcpAddress {
         }
     }
 
-    pub(crate) fn listen(self) -> io::Result<Listeners> {
+    pub(crate) fn bind(self) -> io::Result<BoundPort> {
         match self {
-            Self::One(address) => listen(address).map(Listeners::from),
-            Self::Localhost(port) => Listeners::localhost(port),
+            Self::One(address) => BoundPort::at(address),
+            Self::Localhost(port) => BoundPort::localhost(port),
         }
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use dd_redis::{PrimaryPort, RedisConfig, RedisServer};
 use dd_status_page::StatusPage;
-use dd_store::Store;
-use dd_store::by_bytes::Listeners;
+use dd_store::by_bytes::{BoundPort, Listeners};
+use dd_store::{Cluster, Store};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -38,8 +38,8 @@ pub(crate) struct Ports {
     status: Option<Listeners>,
     metrics: Option<Listeners>,
     changes: Option<(Listeners, Vec<String>)>,
-    redis: Option<(Listeners, RedisConfig)>,
-    primary: Option<Listeners>,
+    redis: Option<(BoundPort, RedisConfig)>,
+    primary: Option<BoundPort>,
     /// Warnings about lines in the token file and the password file that may not be meant as
     /// secrets.
     findings: [Option<Findings>; 2],
@@ -57,29 +57,24 @@ impl Ports {
         let tokens = args.changes_token.as_deref().map(secrets::tokens);
         let (tokens, token_findings) = tokens.transpose()?.unzip();
         let (redis, password_findings) = args.redis.config()?;
-        let open = |what: &str, address: Option<TcpAddress>| {
-            let opened = address.map(|address| {
-                address
-                    .listen()
-                    .map_err(|error| format!("failed to start {what} at {address}: {error}"))
-            });
-            opened.transpose()
+        let open = |what, address| {
+            let listeners = bind(what, address)?.map(BoundPort::listen);
+            Ok::<_, Failure>(listeners.transpose()?)
         };
         Ok(Self {
             status: open("the status page", args.status)?,
             metrics: open("the metrics endpoint", args.metrics)?,
             changes: open("the change feed", args.changes)?.zip(tokens),
-            redis: open("the Redis server", args.redis.redis)?.zip(Some(redis)),
-            primary: open("the primary port", args.redis.redis_primary)?,
+            redis: bind("the Redis server", args.redis.redis)?.zip(Some(redis)),
+            primary: bind("the primary port", args.redis.redis_primary)?,
             findings: [token_findings, password_findings],
         })
     }
 
     /// Turns clients away until the store is available. Otherwise they would hang instead of trying
-    /// another node. HTTP requests get a 503, and Redis connections are closed.
+    /// another node. HTTP requests get a 503. The Redis ports don't listen yet.
     pub(crate) async fn reject_connections(&self) -> Infallible {
         let changes = self.changes.as_ref().map(|(listener, _)| listener);
-        let redis = self.redis.as_ref().map(|(listener, _)| listener);
         let http = [self.status.as_ref(), self.metrics.as_ref(), changes];
         poll_fn(|cx| {
             // After an error, such as too many open files, retry on the next wakeup.
@@ -95,16 +90,18 @@ impl Ports {
                     });
                 }
             }
-            for listener in [redis, self.primary.as_ref()].into_iter().flatten() {
-                while let Poll::Ready(Ok(_)) = listener.poll_accept(cx) {}
-            }
             Poll::Pending
         })
         .await
     }
 
     /// Starts the servers for `store` and prints their addresses.
-    pub(crate) async fn serve(self, args: &Args, store: &Store) -> Result<Servers, Failure> {
+    pub(crate) async fn serve(
+        self,
+        args: &Args,
+        cluster: &Cluster,
+        store: &Store,
+    ) -> Result<Servers, Failure> {
         for findings in self.findings.iter().flatten() {
             findings.report(store);
         }
@@ -128,15 +125,17 @@ impl Ports {
         if let Some(page) = &changes {
             print_line(format!("changes http://{}/changes", page.local_addr())).await;
         }
-        let primary_address = self.primary.as_ref().map(Listeners::local_addr);
-        let primary = self.primary.zip(args.nodes);
+        let primary = self.primary.map(BoundPort::listen).transpose()?;
+        let primary_address = primary.as_ref().map(Listeners::local_addr);
+        let primary = primary.zip(args.nodes);
         let primary = primary.map(|(listener, nodes)| PrimaryPort {
             listener,
             nodes,
             probe: Duration::from_millis(args.probe),
+            identities: cluster.identities(),
         });
-        let redis = self.redis.map(|(listener, config)| {
-            RedisServer::serve_with_primary(store.clone(), listener, primary, config)
+        let redis = self.redis.map(|(port, config)| {
+            RedisServer::serve_with_primary(store.clone(), port.listen()?, primary, config)
         });
         let redis = redis.transpose()?;
         if let Some(server) = &redis {
@@ -153,9 +152,19 @@ impl Ports {
     }
 }
 
+/// Binds `address`, if there is one, for the server called `what`.
+fn bind(what: &str, address: Option<TcpAddress>) -> Result<Option<BoundPort>, String> {
+    let bound = address.map(|address| {
+        let bound = address.bind();
+        bound.map_err(|error| format!("failed to start {what} at {address}: {error}"))
+    });
+    bound.transpose()
+}
+
 /// Answers one HTTP request with a 503.
 async fn answer_unavailable(mut stream: TcpStream) -> io::Result<()> {
-    const BODY: &str = "this node has not joined its cluster yet: see `dd-node status`\n";
+    const BODY: &str =
+        "this node has not joined its cluster or loaded its data yet: see `dd-node status`\n";
     // Read all headers, because closing a socket with unread data resets the connection.
     let mut lines = BufReader::new((&mut stream).take(MAX_EARLY_REQUEST)).lines();
     let request = lines.next_line().await?.unwrap_or_default();

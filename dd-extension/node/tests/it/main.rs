@@ -21,6 +21,7 @@ mod deployment;
 mod enrolment;
 mod export;
 mod feed;
+mod forwarding;
 mod import;
 mod leaving;
 mod lines;

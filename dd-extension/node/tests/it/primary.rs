@@ -1,7 +1,6 @@
 //! `--redis-primary` on real sockets. The fault test covers the rules of the election.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io;
 
 use dd_testkit::free_address;
 use dd_testkit::redis::Client;
@@ -13,12 +12,14 @@ use crate::{get, get_until, page_address};
 
 const PASSWORD: &str = "correct-horse-battery-staple";
 
-struct Node {
-    program: Program,
-    data: TempDir,
-    page: String,
-    redis: String,
-    primary: String,
+pub(crate) const SECRET: &str = "first-secret-0123456789abcdef0123456789abcdef";
+
+pub(crate) struct Node {
+    pub(crate) program: Program,
+    pub(crate) data: TempDir,
+    pub(crate) page: String,
+    pub(crate) redis: String,
+    pub(crate) primary: String,
 }
 
 impl Node {
@@ -37,7 +38,7 @@ impl Node {
     }
 
     /// Sends `command` to the primary port, on a new connection.
-    fn ask(&self, command: &str) -> io::Result<String> {
+    pub(crate) fn ask(&self, command: &str) -> io::Result<String> {
         logged_in(&self.primary)?.ask(command)
     }
 
@@ -54,22 +55,29 @@ impl Node {
     }
 }
 
-fn logged_in(address: &str) -> io::Result<Client> {
+pub(crate) fn logged_in(address: &str) -> io::Result<Client> {
     let mut client = Client::connect(address)?;
     assert_eq!(client.ask(&format!("AUTH {PASSWORD}"))?, "+OK");
     Ok(client)
 }
 
 /// Starts the nodes a, b and c, whose primary ports listen on `address`.
-fn start_cluster(address: &str) -> Vec<Node> {
+pub(crate) fn start_cluster(address: &str) -> Vec<Node> {
+    start_cluster_with(address, &[])
+}
+
+pub(crate) fn start_cluster_with(address: &str, more: &[&str]) -> Vec<Node> {
     let listen = [(); 3].map(|()| free_address().unwrap().to_string());
     let start = |(name, own): (&str, &str)| {
         let data = tempfile::tempdir().unwrap();
         let password = data.path().join("password");
         std::fs::write(&password, PASSWORD).unwrap();
+        let secret = data.path().join("secret");
+        std::fs::write(&secret, SECRET).unwrap();
         let options = [
             ["--node", name],
-            ["--dev", "secret"],
+            ["--cluster", "shop"],
+            ["--secret-file", secret.to_str().unwrap()],
             ["--nodes", "3"],
             ["--listen", own],
             ["--seed", &listen.join(",")],
@@ -81,7 +89,10 @@ fn start_cluster(address: &str) -> Vec<Node> {
             // Only a resignation can cause a failover before a test times out.
             ["--probe", "20000"],
         ];
-        Node::of(Program::start(options.as_flattened()), data)
+        Node::of(
+            Program::start(&[options.as_flattened(), more].concat()),
+            data,
+        )
     };
     // A node prints nothing until it has met the others.
     std::thread::scope(|scope| {
@@ -96,7 +107,7 @@ fn start_cluster(address: &str) -> Vec<Node> {
 }
 
 /// Waits until all `nodes` lead to the same primary, and returns its index.
-fn agreed_primary(nodes: &[Node]) -> usize {
+pub(crate) fn agreed_primary(nodes: &[Node]) -> usize {
     let mut index = None;
     wait_until("the nodes agree on a primary", || {
         let statuses = nodes.iter().map(|node| get_until(&node.page, |_| true));
@@ -148,6 +159,11 @@ fn every_node_leads_to_the_primary_and_reports_it() {
         assert!(metrics.contains(&format!("\ndd_primary_term {term}\n")));
         assert_eq!(metrics.contains("\ndd_primary_fence_seconds "), is_primary);
 
+        let fences = "\ndd_primary_fence_duration_seconds_count 0\n";
+        let buckets = metrics.matches("\ndd_primary_fence_duration_seconds_bucket{le=");
+        assert_eq!(buckets.count(), 15);
+        assert!(!is_primary || !metrics.contains(fences), "{metrics}");
+
         let printed = text(node.data.path(), &["status"]);
         let line = format!("\nprimary  {name}, term {term}\n");
         assert!(printed.contains(&line), "{printed}");
@@ -167,30 +183,54 @@ fn the_links_of_other_nodes_do_not_count_as_clients() {
 
 #[test]
 fn a_primary_at_its_client_limit_accepts_links() {
-    let port = free_address().unwrap().to_string();
-    let ports = ["--redis", "127.0.0.1:0", "--redis-primary", &port];
-    let options = ["--nodes", "1", "--redis-max-clients", "1"];
-    let _node = Program::start(&dev("a", &[ports, options].concat()));
-    let mut admitted = None;
-    wait_until("the primary serves a client", || {
-        admitted = Client::connect(&port).ok().and_then(|mut client| {
-            let info = client.ask("INFO server").ok()?;
-            Some((info.split_once("run_id:")?.1[..32].to_owned(), client))
-        });
-        admitted.is_some()
+    let mut nodes = start_cluster_with("127.0.0.1:0", &["--redis-max-clients", "2"]);
+    let mut old = nodes.remove(agreed_primary(&nodes));
+    // The first name is next.
+    let (new, forwarder) = (&nodes[0], &nodes[1]);
+    let mut clients = Vec::new();
+    wait_until("the successor is at its limit", || {
+        let mut client = Client::connect(&new.redis).unwrap();
+        let reply = client.ask("PING").unwrap();
+        clients.extend(reply.starts_with("-NOAUTH").then_some(client));
+        clients.len() == 2
     });
-    let (id, _client) = admitted.unwrap();
-    let refusal = Client::connect(&port).unwrap().ask("PING").unwrap();
-    assert_eq!(refusal, "-ERR max number of clients reached");
+    let term = get_until(&new.page, |_| true)["primary"]["term"].clone();
+    old.program.signal("TERM");
+    assert!(old.program.end().success());
+    // A forwarder only names a primary that has answered on its link.
+    get_until(&forwarder.page, |status| {
+        status["primary"]["term"].as_u64() > term.as_u64()
+            && !status["problems"].to_string().contains("primary")
+    });
+    let refusal = Client::connect(&forwarder.primary).unwrap().ask("PING");
+    assert_eq!(refusal.unwrap(), "-ERR max number of clients reached");
+}
 
-    // The header of a link from the member `a`, and one beat.
-    let process = u128::from_str_radix(&id, 16).unwrap().to_be_bytes();
-    let mut link = TcpStream::connect(&port).unwrap();
-    link.write_all(&[&[0xff; 17][..], b"\x01a", &process, &[1]].concat())
-        .unwrap();
-    let mut echo = [0];
-    link.read_exact(&mut echo).unwrap();
-    assert_eq!(echo, [1]);
+#[test]
+fn the_probe_for_a_primary_only_passes_while_the_port_leads_to_one() {
+    let mut nodes = start_cluster("127.0.0.1:0");
+    let mut old = nodes.remove(agreed_primary(&nodes));
+    let is_up = |node: &Node| get(&node.page, "/readyz?primary=1").starts_with("HTTP/1.1 200");
+    assert!(is_up(&old) && nodes.iter().all(is_up));
+    // A client makes the primary take its time.
+    let _client = logged_in(&old.primary).unwrap();
+    old.program.signal("TERM");
+    wait_until("the stopping node fails the probe", || !is_up(&old));
+    assert!(old.program.end().success());
+    let mut last = nodes.remove(agreed_primary(&nodes));
+    assert!(is_up(&last) && is_up(&nodes[0]));
+
+    last.program.signal("TERM");
+    assert!(last.program.end().success());
+    wait_until("the last node fails the probe", || !is_up(&nodes[0]));
+    assert!(get(&nodes[0].page, "/readyz").starts_with("HTTP/1.1 200"));
+
+    let options = ["--nodes", "1", "--status", "127.0.0.1:0"];
+    let mut alone = Program::start(&dev("a", &options));
+    let page = page_address(&mut alone);
+    wait_until("a node without the port says so", || {
+        get(&page, "/readyz?primary=1").contains("has no --redis-primary")
+    });
 }
 
 #[test]
@@ -201,10 +241,14 @@ fn a_primary_that_stops_or_leaves_resigns() {
         assert_eq!(old.ask("RPUSH jobs one").unwrap(), ":1");
         let mut worker = logged_in(&nodes[0].primary).unwrap();
         worker.send(b"BRPOP no-jobs 0\r\n").unwrap();
+        let mut local = logged_in(&old.primary).unwrap();
         match leaves {
             true => drop(text(old.data.path(), &["leave"])),
             false => old.program.signal("TERM"),
         }
+        // A load balancer only tries another node if the connection is refused.
+        assert_eq!(local.rest(), b"");
+        assert!(Client::connect(&old.primary).is_err());
         assert!(old.program.end().success());
         assert_eq!(worker.rest(), b"");
         agreed_primary(&nodes);

@@ -97,7 +97,6 @@ fn a_failed_start_consumes_no_token() {
 
 #[test]
 fn clients_do_not_hang_on_a_node_that_is_waiting_to_join() {
-    use std::io::Read;
     use std::net::TcpStream;
 
     use dd_testkit::process::Process;
@@ -109,25 +108,15 @@ fn clients_do_not_hang_on_a_node_that_is_waiting_to_join() {
     let waits = ["--nodes", "3", "--seed", &nobody, "--redis", &redis];
     let waits = dev("a", &[&waits[..], &["--control", socket]].concat());
     let _node = Process::start(&mut command(&waits), Some).unwrap();
-    let begin = Instant::now();
-    let mut client = loop {
-        match TcpStream::connect(&redis) {
-            Ok(client) => break client,
-            Err(error) => assert!(begin.elapsed() < Duration::from_secs(60), "{error}"),
-        }
-    };
-    let patience = Some(Duration::from_secs(20));
-    client.set_read_timeout(patience).unwrap();
-    assert_eq!(
-        client.read(&mut [0]).unwrap(),
-        0,
-        "the client should be disconnected"
-    );
     crate::program::wait_until("the control socket says that the node is starting", || {
         let asked = command(&["members", "--control", socket]).output().unwrap();
         asked.status.code() == Some(1)
             && String::from_utf8_lossy(&asked.stderr).contains("is starting")
     });
+    let refused = TcpStream::connect(&redis).unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
+    let (success, errors) = run(&dev("b", &["--nodes", "1", "--redis", &redis]));
+    assert!(!success && errors.contains("another port"), "{errors}");
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,20 +10,18 @@ use std::time::Duration;
 use dd_store::by_bytes::{ClientLimit, Listeners, is_reserved};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{interval, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio::time::{interval, sleep};
 
 use crate::config::certificate::TlsConfig;
 use crate::server::SWEEP_INTERVAL;
-use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, REJECT_TIMEOUT, refuse};
-use crate::server::connection::serve;
-use crate::server::gate::within_term;
+use crate::server::accepted::Accepted;
+use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED};
 use crate::server::primary_port::PrimaryPort;
 use crate::state::client_limits::KEEPALIVE_TIME;
+use crate::state::clients::canonical;
 use crate::state::log_throttle::LogThrottle;
-use crate::state::session::Session;
 use crate::state::shared::Shared;
 
 /// Delay after a failed `accept`, such as when the system is out of resources.
@@ -33,8 +30,6 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which a node without a primary port checks whether the cluster has a primary.
 const PRIMARY_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Timeout for the TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Accepts and serves clients on both ports until the store stops.
 pub(super) async fn accept(
@@ -53,12 +48,8 @@ pub(super) async fn accept(
             .tasks
             .spawn(watch_for_primary(Arc::clone(&shared))),
     };
-    let accept_for_primary = || async {
-        match &primary_port {
-            Some(port) => port.listener.accept().await,
-            None => pending().await,
-        }
-    };
+    let must_stop = shared.primary.as_ref().map(|it| it.must_stop_listening());
+    let mut primary_port = primary_port.map(|port| port.listener).zip(must_stop);
     let accept_warnings = LogThrottle::default();
     let reload_warnings = LogThrottle::default();
     let mut sweep = interval(SWEEP_INTERVAL);
@@ -66,7 +57,7 @@ pub(super) async fn accept(
     loop {
         let (accepted, is_for_primary) = tokio::select! {
             accepted = listener.accept() => (accepted, false),
-            accepted = accept_for_primary() => (accepted, true),
+            accepted = accept_for_primary(&mut primary_port) => (accepted, true),
             _ = connections.tasks.join_next(), if !connections.tasks.is_empty() => continue,
             _ = sweep.tick() => {
                 shared.sweep();
@@ -82,7 +73,7 @@ pub(super) async fn accept(
         match accepted {
             Ok((stream, address)) => connections.admit(Accepted {
                 stream,
-                address,
+                address: canonical(address),
                 tls: tls.as_ref().map(TlsConfig::acceptor),
                 is_for_primary,
             }),
@@ -94,6 +85,19 @@ pub(super) async fn accept(
             }
         }
     }
+}
+
+/// Waits for a connection to the primary `port`, if there is one. Closes it when its receiver changes.
+async fn accept_for_primary(
+    port: &mut Option<(Listeners, watch::Receiver<()>)>,
+) -> io::Result<(TcpStream, SocketAddr)> {
+    if let Some((listener, must_stop)) = port {
+        tokio::select! {
+            accepted = listener.accept() => return accepted,
+            _ = must_stop.changed() => *port = None,
+        }
+    }
+    pending().await
 }
 
 /// Tracks whether another node is the primary, for a server that has no primary port itself.
@@ -200,7 +204,7 @@ impl Connections {
 }
 
 /// A guard that decrements the client count when dropped.
-struct ClientCountGuard(Arc<Shared>);
+pub(super) struct ClientCountGuard(pub(super) Arc<Shared>);
 
 impl Drop for ClientCountGuard {
     fn drop(&mut self) {
@@ -241,74 +245,6 @@ pub(super) fn set_tcp_options(stream: &TcpStream) {
         .and(socket.set_tcp_keepalive(&keepalive()))
     {
         log!(target: "server", debug, %error, "failed to set TCP options on a client connection; using the system defaults");
-    }
-}
-
-/// A connection that has been accepted on one of the ports.
-struct Accepted {
-    stream: TcpStream,
-    address: SocketAddr,
-    tls: Option<TlsAcceptor>,
-    is_for_primary: bool,
-}
-
-impl Accepted {
-    /// Serves the client, or forwards it to the primary, until the connection ends.
-    async fn serve(mut self, id: u64, counted: ClientCountGuard) -> io::Result<()> {
-        let shared = &Arc::clone(&counted.0);
-        let mut counted = Some(counted);
-        set_tcp_options(&self.stream);
-        let mut gate = None;
-        if let Some(primary) = shared.primary.as_ref().filter(|_| self.is_for_primary) {
-            let first = self.peek(shared).await?;
-            let on_link = || drop(counted.take());
-            gate = primary.accept(&mut self.stream, first, on_link).await?;
-            if gate.is_none() {
-                return Ok(());
-            }
-        }
-        let client = shared.clients.connect(id, Some(&self.stream));
-        let session = Session::new(Arc::clone(shared), Arc::clone(&client), gate.clone());
-        let connection = async {
-            let Some(tls) = self.tls else {
-                return serve(self.stream, session, self.address).await;
-            };
-            let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(self.stream)).await??;
-            serve(stream, session, self.address).await
-        };
-        within_term(gate, &client, pin!(connection)).await
-    }
-
-    /// Sends the error for the client limit. The link of another node is served instead, because
-    /// that node's clients would get no jobs without it.
-    async fn refuse(mut self, shared: &Shared, permit: OwnedSemaphorePermit) -> io::Result<()> {
-        let mut permit = Some(permit);
-        if let Some(primary) = shared.primary.as_ref().filter(|_| self.is_for_primary)
-            && let Ok(first) = timeout(REJECT_TIMEOUT, self.peek(shared)).await
-        {
-            set_tcp_options(&self.stream);
-            let on_link = || drop(permit.take());
-            if primary
-                .accept_only_link(&mut self.stream, first?, on_link)
-                .await?
-            {
-                return Ok(());
-            }
-        }
-        refuse(self.stream, self.tls).await
-    }
-
-    /// Waits for the client's first byte, for as long as the ordinary port would.
-    async fn peek(&self, shared: &Shared) -> io::Result<u8> {
-        let limit = match self.tls {
-            Some(_) => HANDSHAKE_TIMEOUT,
-            None => shared.limits.idle.unwrap_or(Duration::MAX),
-        };
-        let mut first = [0];
-        match timeout(limit, self.stream.peek(&mut first)).await?? {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(first[0]),
-        }
     }
 }
 

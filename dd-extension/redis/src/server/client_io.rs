@@ -82,6 +82,9 @@ pub(super) async fn write(
         let is_subscriber = session.subscriber.is_some();
         session.client.outbox.drain(reply, is_subscriber);
     }
+    if let Some(monitor) = &session.monitor {
+        monitor.drain(reply);
+    }
     if let Some(gate) = &session.gate
         && !reply.bytes().is_empty()
         && holds!("replies-wait-for-a-fence")

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
+use dd_primary::Upstream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
@@ -15,7 +15,7 @@ pub(crate) const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const MAX_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Sends the "max number of clients" error and closes the connection.
-pub(crate) async fn refuse(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<()> {
+pub(crate) async fn refuse(stream: Box<dyn Upstream>, tls: Option<TlsAcceptor>) -> io::Result<()> {
     let send = async {
         match tls {
             None => send_error(stream).await,

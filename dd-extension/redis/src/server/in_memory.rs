@@ -1,11 +1,10 @@
 //! A Redis server without sockets, for tests that run in virtual time.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 
-use dd_primary::Primary;
+use dd_primary::{Primary, Upstream};
 use dd_store::{Store, host};
 use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream};
 use tokio::sync::mpsc::{Receiver, channel};
@@ -17,6 +16,7 @@ use crate::scripts::Scripts;
 use crate::server::SWEEP_INTERVAL;
 use crate::server::connection::serve;
 use crate::server::gate::within_term;
+use crate::state::clients::Socket;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
 
@@ -77,17 +77,18 @@ async fn connect(
 ) -> io::Result<()> {
     // The buffer only holds the byte that we peek at. Larger reads bypass it.
     let mut stream = BufReader::with_capacity(1, stream);
-    let mut gate = None;
-    if let Some(primary) = shared.primary.as_ref().filter(|_| is_for_primary) {
-        let first = stream.fill_buf().await?.first().copied();
-        let first = first.ok_or(io::ErrorKind::UnexpectedEof)?;
-        gate = primary.accept(&mut stream, first, || ()).await?;
-        if gate.is_none() {
-            return Ok(());
+    let (mut stream, gate): (Box<dyn Upstream>, _) = match &shared.primary {
+        Some(primary) if is_for_primary => {
+            let first = stream.fill_buf().await?.first().copied();
+            let first = first.ok_or(io::ErrorKind::UnexpectedEof)?;
+            match primary.accept(Box::new(stream), first, None, || ()).await? {
+                Some(admitted) => (admitted.stream, Some(admitted.gate)),
+                None => return Ok(()),
+            }
         }
-    }
-    let client = shared.clients.connect(id, None);
+        _ => (Box::new(stream), None),
+    };
+    let client = shared.clients.connect(id, Socket::default());
     let session = Session::new(shared, Arc::clone(&client), gate.clone());
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    within_term(gate, &client, pin!(serve(stream, session, address))).await
+    within_term(gate, &client, pin!(serve(&mut *stream, session))).await
 }

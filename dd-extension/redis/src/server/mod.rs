@@ -1,6 +1,7 @@
 //! The server's public handle.
 
 mod accept;
+mod accepted;
 mod backpressure;
 mod client_io;
 mod client_limit;
@@ -9,6 +10,7 @@ mod counted;
 mod finish;
 mod gate;
 pub(crate) mod in_memory;
+mod node_tls;
 pub(crate) mod primary_port;
 mod running;
 

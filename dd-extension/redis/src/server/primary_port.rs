@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::holds;
+use dd_identity::Identity;
 use dd_primary::{Config, Dialing, Primary, Upstream};
 use dd_store::Store;
 use dd_store::by_bytes::Listeners;
 use socket2::SockRef;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 use crate::server::accept::set_tcp_options;
+use crate::server::node_tls::NodeTls;
 
 /// The listener and the settings of the primary port. This is internal and has no stable API.
 #[derive(Debug)]
@@ -23,6 +26,8 @@ pub struct PrimaryPort {
     pub nodes: usize,
     /// The probe interval of the failure detector.
     pub probe: Duration,
+    /// The node's identity, for the connections between nodes. Without one, they are plain.
+    pub identities: Option<watch::Receiver<Identity>>,
 }
 
 impl PrimaryPort {
@@ -37,7 +42,9 @@ impl PrimaryPort {
             let address = address.to_owned();
             Box::pin(async move { Ok(Box::new(dial(&address, port).await?) as Box<dyn Upstream>) })
         };
-        let primary = Primary::new(store.clone(), config, Box::new(dial));
+        let tls = self.identities.clone().map(NodeTls::new).transpose()?;
+        let tls = tls.map(|tls| Box::new(tls) as _);
+        let primary = Primary::new(store.clone(), config, Box::new(dial), tls);
         Ok(Arc::new(primary))
     }
 }

@@ -21,6 +21,7 @@ impl Session {
             // These were allowed for the previous user, whose removal no longer affects this client.
             self.subscriber = None;
             self.tracker = None;
+            self.monitor = None;
             self.cursors.user = login.user.name.as_str().into();
         }
         self.login = Some(login);

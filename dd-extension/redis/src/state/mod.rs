@@ -14,6 +14,7 @@ mod heartbeat;
 mod key_caches;
 pub(crate) mod log_throttle;
 mod login;
+pub(crate) mod monitors;
 pub(crate) mod session;
 pub(crate) mod shared;
 mod shedding;

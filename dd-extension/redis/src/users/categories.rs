@@ -88,7 +88,7 @@ const COMMANDS: &[(&str, &str)] = &[
         bgrewriteaof slowlog|get slowlog|len slowlog|reset latency|latest \
         latency|history latency|reset module|list acl|users acl|list \
         acl|getuser acl|setuser acl|deluser acl|dryrun acl|log acl|save \
-        acl|load"),
+        acl|load monitor"),
     ("admin fast dangerous", "role lastsave"),
     ("read slow", "memory|usage"),
     ("write fast", "cl.throttle"),
@@ -104,7 +104,7 @@ const UNSUPPORTED: &str = "\
     georadiusbymember georadiusbymember_ro geosearch geosearchstore hexpire hexpireat hexpiretime \
     hgetdel hgetex host: hotkeys hpersist hpexpire hpexpireat hpexpiretime hpttl httl increx \
     latency|doctor latency|graph latency|histogram lcs lolwut memory|doctor memory|malloc-stats \
-    memory|purge memory|stats migrate module|load module|loadex module|unload monitor msetex \
+    memory|purge memory|stats migrate module|load module|loadex module|unload msetex \
     pfdebug pfselftest post psync readonly readwrite replconf replicaof restore-asking \
     script|show sentinel shutdown slaveof stralgo swapdb sync trimslots vadd vcard vdim vemb \
     vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim xackdel xcfgset xdelex \
@@ -131,6 +131,11 @@ static BY_COMMAND: LazyLock<FxHashMap<&str, Categories>> = LazyLock::new(|| {
 });
 
 impl Categories {
+    /// Returns true for the categories of a command that manages the server.
+    pub(crate) fn is_admin(self) -> bool {
+        Self::named("admin").is_some_and(|admin| admin.overlaps(self))
+    }
+
     /// Returns the names of all categories.
     pub(crate) fn names() -> impl Iterator<Item = &'static str> + Clone {
         NAMES.split(' ')

@@ -27,6 +27,7 @@ mod long_keys;
 mod memory;
 mod memory_pressure;
 mod message_relay;
+mod monitor;
 mod pair;
 mod replies;
 mod rewrite;

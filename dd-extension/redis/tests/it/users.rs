@@ -55,6 +55,32 @@ fn assert_allowed(client: &mut Client, commands: &[&str]) {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn watching_other_clients_needs_all_keys_channels_and_databases() {
+    let limited = ["~app:* &*", "%W~* &*", "~* &app:*", "~* &* db=0"];
+    let lines = (0..)
+        .zip(limited)
+        .map(|(n, rules)| format!("user u{n} on >secret {rules} +@all\n"));
+    let users = lines.collect::<String>() + "user reader on >secret %R~* &* +@all\n";
+    let node = Node::with(&(users + "user app on >secret ~* &* +@all -@dangerous")).await;
+    let commands = ["CONFIG SET slowlog-log-slower-than 0", "MONITOR"];
+    for user in ["u0", "u1", "u2", "u3", "app"] {
+        assert_denied(&mut node.log_in(user), &commands);
+    }
+    assert_allowed(
+        &mut node.log_in("u0"),
+        &["CONFIG SET notify-keyspace-events KEA"],
+    );
+    let mut monitor = node.log_in("reader");
+    assert_allowed(&mut monitor, &commands);
+
+    node.rewrite("user reader on >secret %R~app:* &* +@all\n");
+    let mut admin = node.log_in("admin");
+    assert_eq!(admin.ask("ACL LOAD"), "+OK");
+    assert_eq!(admin.ask("SET other confidential"), "+OK");
+    assert!(!monitor.rest().contains("confidential"));
+}
+
 /// Returns a call of the command `name` whose first key is `k1`, and whose second is `k2`.
 fn example_call(name: &str, arity: i64) -> String {
     let arguments = match name {
@@ -135,8 +161,10 @@ async fn every_command_needs_the_same_permissions_as_in_redis() {
             let dry_run = format!("ACL DRYRUN u{user} {call}");
             let (is_allowed, expected) = (own.ask(&dry_run) == "+OK", real.ask(&dry_run) == "+OK");
             // `XREADGROUP` changes its stream, so we also ask for write access.
-            let is_stricter = name == "xreadgroup" && rules.contains("%R~") && !is_allowed;
-            if is_allowed != expected && !is_stricter {
+            // `MONITOR` shows all keys and channels.
+            let is_stricter = name == "xreadgroup" && rules.contains("%R~")
+                || name == "monitor" && !rules.starts_with("~* &* ");
+            if is_allowed != expected && (is_allowed || !is_stricter) {
                 differences.push(format!("{call} for {rules}: {is_allowed}"));
             }
         }

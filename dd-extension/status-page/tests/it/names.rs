@@ -20,7 +20,15 @@ fn names(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c| !is_part(c));
     let names = words.filter(|word| word.starts_with("dd_") && *word != "dd_extension");
     // A name that ends in `_` is a prefix followed by an ellipsis, not a metric.
-    names.filter(|word| !word.ends_with('_')).collect()
+    let names = names.filter(|word| !word.ends_with('_'));
+    names.map(without_histogram_suffix).collect()
+}
+
+fn without_histogram_suffix(name: &str) -> &str {
+    match name.rsplit_once('_') {
+        Some((stem, "bucket" | "sum" | "count")) if stem.ends_with("_duration_seconds") => stem,
+        _ => name,
+    }
 }
 
 /// Returns the metrics of a node that has a peer in another region, a data directory and a
@@ -41,8 +49,13 @@ async fn served() -> String {
     b.store.persisted().await.unwrap();
     b.store.backup_to(std::io::sink()).await.unwrap();
     let _redis = serve_redis(&b.store).await;
-    let role = dd_extension::Role::new("planner").nodes(2).allow_token_reset();
-    let _leader = timeout(TIMEOUT, role.campaign(&b.store)).await.unwrap().unwrap();
+    let role = dd_extension::Role::new("planner")
+        .nodes(2)
+        .allow_token_reset();
+    let _leader = timeout(TIMEOUT, role.campaign(&b.store))
+        .await
+        .unwrap()
+        .unwrap();
     let late = [
         "dd_role_leader{role=\"planner\",node=\"b\"} 1\n",
         "dd_role_term{role=\"planner\"} 1\n",
@@ -86,6 +99,7 @@ async fn documented_metrics_match_the_served_ones() {
     let samples = metrics.lines().filter(|line| !line.starts_with('#'));
     let served: BTreeSet<&str> = samples
         .filter_map(|line| line.split(['{', ' ']).next())
+        .map(without_histogram_suffix)
         .collect();
     let page = read("docs/metrics.md");
     let documented = names(&page);

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use dd_gossip::{Member, Replica, Term, TermView, UpdateError};
+use crdt_core::{Context, ReplicaId};
+use dd_gossip::{Member, NodeId, Replica, Term, TermView, UpdateError};
 use parking_lot::Mutex;
 
 use crate::api::Store;
@@ -28,6 +29,28 @@ impl Store {
             false => replica.raise_term(store.now(), term),
         };
         self.with_replica(raise).await
+    }
+
+    /// See [`Replica::plain_forwarder`].
+    pub async fn plain_forwarder(&self, node: &NodeId) -> Option<(ReplicaId, bool)> {
+        self.inner.replica.read(|it| it.plain_forwarder(node)).await
+    }
+
+    /// Returns how far `events` have got, as [`Replica::delivery_of`] does. If `events` is empty, this
+    /// first fills it with all that this node has seen.
+    pub async fn delivery_of(
+        &self,
+        events: &mut Option<Context>,
+    ) -> Vec<(NodeId, Option<[u64; 3]>)> {
+        let delivery =
+            |it: &Replica| it.delivery_of(events.get_or_insert_with(|| it.context().clone()));
+        self.inner.replica.read(delivery).await
+    }
+
+    /// Returns the state of this node's primary port, if it has one.
+    pub fn primary_status(&self) -> Option<PrimaryStatus> {
+        let status = self.inner.diagnostics.primary.lock().upgrade();
+        status.map(|status| status.lock().clone())
     }
 
     /// Returns the members as seen by this node, including itself.

@@ -342,6 +342,7 @@ impl DiskWriter {
         let (store, disk) = (&self.store, &self.disk);
         *disk.snapshot.lock() = snapshot.watch();
         disk.is_committing.store(is_new, Ordering::Relaxed);
+        let began = store.now();
         if let Some(host) = host::current().filter(|_| is_new) {
             host.wait_for_disk().await;
         }
@@ -366,6 +367,9 @@ impl DiskWriter {
             && (is_new || wrote_snapshot)
         {
             let now = self.store.now();
+            if !wrote_snapshot {
+                disk.commit_times.lock().record(now.since(began), now);
+            }
             self.store.replica.blocking_write().handle_kept(now, kept);
             self.store.driver.wake();
             self.store.progress.notify_waiters();

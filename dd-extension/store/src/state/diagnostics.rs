@@ -1,6 +1,7 @@
 //! What the driver and the handles record for the status report.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -9,6 +10,8 @@ use std::time::{Duration, SystemTime};
 use crdt_core::Name;
 use dd_gossip::{Damage, NodeId, TransportStats};
 use parking_lot::Mutex;
+
+use crate::state::histogram::Histogram;
 
 /// Measurements and recent incidents. They are only reported, and do not affect replication.
 #[derive(Debug, Default)]
@@ -55,6 +58,36 @@ pub struct PrimaryStatus {
     pub fence_time: Option<Duration>,
     /// Why the port serves no clients, and since when.
     pub outage: Option<(PrimaryOutage, SystemTime)>,
+    /// Whether the port has led to a serving primary at some time.
+    pub has_served: bool,
+    /// Whether this node is about to close the port.
+    pub is_stopping: bool,
+    /// The durations of the fences that this node has passed as the primary.
+    pub fence_times: Histogram,
+}
+
+impl PrimaryStatus {
+    /// Time within which a planned handover ends, unless the machines are overloaded.
+    pub const HANDOVER_TIME: Duration = Duration::from_secs(3);
+
+    /// Returns [`primary`](Self::primary), unless that node can't pass its fences.
+    pub fn confirmed_primary(&self) -> Option<&(NodeId, u64)> {
+        let is_confirmed = matches!(self.outage, None | Some((PrimaryOutage::Unreachable(_), _)));
+        self.primary.as_ref().filter(|_| is_confirmed)
+    }
+
+    /// Returns why a load balancer should avoid this port, if it should. It keeps using the port in a
+    /// short outage, because the port holds new connections during a handover.
+    pub fn unavailability(&self) -> Option<String> {
+        if self.is_stopping {
+            return Some("this node is stopping".to_owned());
+        }
+        let Some((outage, since)) = &self.outage else {
+            return (!self.has_served).then(|| PrimaryOutage::Electing.to_string());
+        };
+        let is_short = since.elapsed().is_ok_and(|it| it < Self::HANDOVER_TIME);
+        (!self.has_served || !is_short).then(|| outage.to_string())
+    }
 }
 
 /// The reason why a primary port serves no clients. This is internal and has no stable API.
@@ -70,6 +103,21 @@ pub enum PrimaryOutage {
     OutdatedMember(NodeId),
     /// Connecting to the primary's port failed, with this description.
     Unreachable(String),
+    /// A node has claimed the term, but no majority confirms its writes.
+    Unconfirmed,
+}
+
+impl fmt::Display for PrimaryOutage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Electing => f.write_str("none has been elected yet"),
+            Self::NoMajority => f.write_str("it can't reach a majority of nodes that have a vote"),
+            Self::TooFewMembers => f.write_str("the cluster has no more than half of its --nodes"),
+            Self::OutdatedMember(node) => write!(f, "{node} runs a version that can't elect one"),
+            Self::Unreachable(error) => f.write_str(error),
+            Self::Unconfirmed => f.write_str("no majority confirms the elected node's writes"),
+        }
+    }
 }
 
 /// Describes a password, token or secret file from which the node accepts two secrets.

@@ -14,6 +14,7 @@ use crate::data_dir::HistoryStart;
 use crate::error::StoreError;
 use crate::host;
 use crate::state::Inner;
+use crate::state::commit_times::CommitTimes;
 
 /// Free bytes needed on top of a full copy of the data, for the commits before the next compaction.
 const SPARE_BYTES: u64 = 16 * 1024 * 1024;
@@ -114,6 +115,7 @@ pub(crate) struct Disk {
     is_simulated: bool,
     /// When the last commit with new data ended.
     pub(crate) committed_at: Mutex<Time>,
+    pub(crate) commit_times: Mutex<CommitTimes>,
     /// Whether the writer is writing a new data file from a snapshot.
     pub(crate) is_writing_snapshot: AtomicBool,
     /// Whether a large reconciliation is being received. Compaction waits for it, because a
@@ -183,6 +185,7 @@ impl Disk {
             progress_at: Mutex::default(),
             is_simulated: host::current().is_some(),
             committed_at: Mutex::default(),
+            commit_times: Mutex::default(),
             is_writing_snapshot: AtomicBool::new(false),
             is_staging_copy: AtomicBool::new(false),
         }

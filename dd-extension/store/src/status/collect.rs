@@ -38,6 +38,7 @@ impl StoreStatus {
         let (refusals, refused_at) = diagnostics.refusals.lock().iter().cloned().unzip();
         let primary = diagnostics.primary.lock().upgrade();
         let memory = resident();
+        let commits = store.disk.as_ref().map(|it| it.commit_times.lock().clone());
         Self {
             cluster: locked.cluster,
             is_reader: store.is_reader,
@@ -96,6 +97,8 @@ impl StoreStatus {
             redis: store.redis_stats().map(|server| server.counts()),
             primary: primary.map(|status| status.lock().clone()),
             disk: locked.disk,
+            slow_disk: commits.as_ref().and_then(|it| it.slowness(store.now())),
+            commit_times: commits.map(|it| it.all),
         }
     }
 }

@@ -333,7 +333,7 @@ fn role(role: &RoleStatus) -> Value {
 }
 
 fn primary(status: &PrimaryStatus) -> Value {
-    let primary = status.primary.as_ref();
+    let primary = status.confirmed_primary();
     json!({
         "node": primary.map(|(node, _)| node.as_str()),
         "term": primary.map(|(_, term)| term),

@@ -19,11 +19,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use dd_gossip::{MemberState, PeerStatus, RegionStatus, Traffic};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
+use crate::state::histogram::Histogram;
 use crate::status::stocks::total_units;
 use crate::{CertificateState, ProblemKind, Store, StoreStatus};
 
@@ -124,11 +125,12 @@ struct Family {
     samples: Vec<(Vec<(&'static str, String)>, Number)>,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 enum Number {
     Signed(i64),
     Unsigned(u64),
     Float(f64),
+    Histogram(Histogram),
 }
 
 impl From<i64> for Number {
@@ -169,6 +171,11 @@ impl Families {
         self.family(name, help, MetricType::Counter, samples);
     }
 
+    fn histogram(&mut self, name: &'static str, help: &'static str, times: Option<&Histogram>) {
+        let sample = times.map(|times| ([], Number::Histogram(times.clone())));
+        self.family(name, help, MetricType::Histogram, sample);
+    }
+
     fn family<'l, const N: usize, V: Into<Number>>(
         &mut self,
         name: &'static str,
@@ -199,12 +206,16 @@ impl Families {
             let (name, help, kind) = (family.name, family.help, family.kind);
             let mut encoder = encoder.encode_descriptor(name, help, None, kind)?;
             for (labels, number) in &family.samples {
-                let encoder = encoder.encode_family(labels)?;
-                match (kind, *number) {
+                let mut encoder = encoder.encode_family(labels)?;
+                match (kind, number.clone()) {
                     (MetricType::Counter, Number::Unsigned(n)) => {
                         ConstCounter::new(n).encode(encoder)
                     }
                     (MetricType::Counter, Number::Float(n)) => ConstCounter::new(n).encode(encoder),
+                    (_, Number::Histogram(times)) => {
+                        let (sum, count, buckets) = times.parts();
+                        encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+                    }
                     (_, Number::Signed(n)) => ConstGauge::new(n).encode(encoder),
                     (_, Number::Unsigned(n)) => ConstGauge::new(n).encode(encoder),
                     (_, Number::Float(n)) => ConstGauge::new(n).encode(encoder),
@@ -471,6 +482,11 @@ impl Families {
     /// Adds disk metrics, if the node has a data directory.
     fn disk(&mut self, status: &StoreStatus) {
         let disk = || status.disk.iter();
+        self.histogram(
+            "dd_disk_commit_duration_seconds",
+            "Time to write and fsync one commit",
+            status.commit_times.as_ref(),
+        );
         self.gauge(
             "dd_disk_behind_events",
             "Events that are not on disk yet",
@@ -648,7 +664,7 @@ impl Families {
         let Some(port) = &status.primary else {
             return;
         };
-        let primary = port.primary.as_ref();
+        let primary = port.confirmed_primary();
         let is_local = primary.is_some_and(|(node, _)| *node == status.replica.node);
         self.gauge(
             "dd_is_primary",
@@ -659,6 +675,11 @@ impl Families {
             "dd_primary_term",
             "Number of the primary's term, which increases with each failover",
             primary.map(|(_, term)| ([], *term)),
+        );
+        self.histogram(
+            "dd_primary_fence_duration_seconds",
+            "Durations of the exchanges with a majority that this node has completed as the primary",
+            Some(&port.fence_times),
         );
         self.gauge(
             "dd_primary_fence_seconds",

@@ -28,6 +28,7 @@ use crate::cluster::certificate::CertificateState;
 use crate::error::StoreError;
 use crate::state::diagnostics::{BarrierCounts, PrimaryStatus, Repair, TwoSecrets};
 use crate::state::disk::DiskStatus;
+use crate::state::histogram::Histogram;
 use crate::state::member_log::MemberEvent;
 use crate::status::problems::Problem;
 use crate::status::profile::NodeProfile;
@@ -215,6 +216,10 @@ pub struct StoreStatus {
     pub unprotected_redis_port: Option<u16>,
     /// The roles that have ever had a leader, or that this node campaigns for or watches, by name.
     pub roles: Vec<RoleStatus>,
+    /// The times of the commits to this node's disk, if it has one.
+    pub(crate) commit_times: Option<Histogram>,
+    /// The typical commit time, and for how long it has been too long.
+    pub(crate) slow_disk: Option<(Duration, Duration)>,
     /// The state of this node's primary port, if it has one.
     pub(crate) primary: Option<PrimaryStatus>,
     /// The counts of this node's Redis server, if it has one.

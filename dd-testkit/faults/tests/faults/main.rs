@@ -16,6 +16,7 @@ mod operators;
 mod pods;
 mod primary;
 mod primary_links;
+mod primary_outages;
 mod registry;
 mod restarts;
 mod rolling_restart;

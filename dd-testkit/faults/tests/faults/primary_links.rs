@@ -99,15 +99,19 @@ fn only_requests_that_would_take_an_element_are_held() {
         ask(cluster, 0, setup).await;
         cluster.cut(0, 1);
         cluster.wait(1).await;
-        let mut client = as_forwarder(cluster, "n1", false).await;
         for held in [
             "BRPOP jobs 0.2",
             "BLMOVE jobs started LEFT RIGHT 0.2",
             "BZPOPMIN set 0.2",
             "XREADGROUP GROUP group me BLOCK 200 STREAMS log >",
         ] {
-            assert_eq!(try_ask(&mut client, held).await.unwrap(), Value::Null);
+            // A timeout would say that there is no job.
+            let mut worker = as_forwarder(cluster, "n1", false).await;
+            worker.send(held).await.unwrap();
+            sleep(400 * MILLISECOND).await;
+            assert!(is_open(&mut worker).await, "{held}");
         }
+        let mut client = as_forwarder(cluster, "n1", false).await;
         let reply = try_ask(&mut client, "BRPOP none set 1").await.unwrap();
         assert!(matches!(reply, Value::Error(it) if it.starts_with("WRONGTYPE")));
         let reply = try_ask(&mut client, "XREAD BLOCK 200 STREAMS log 0").await;
@@ -203,13 +207,39 @@ fn the_next_process_of_a_forwarder_is_not_expected_to_beat() {
 
 #[test]
 fn the_primary_keeps_one_link_per_member_and_none_for_other_names() {
-    with_primary(Scenario::new(3), async |cluster| {
+    with_primary(Scenario::new(3).without_certificates(), async |cluster| {
         assert!(!is_open(&mut as_forwarder(cluster, "stranger", true).await).await);
         let mut first = as_forwarder(cluster, "n0", true).await;
         assert!(is_open(&mut first).await);
         let mut second = as_forwarder(cluster, "n0", true).await;
         assert!(is_open(&mut second).await);
         assert!(!is_open(&mut first).await);
+    });
+}
+
+#[test]
+fn a_plain_link_can_not_pose_as_a_member_that_has_a_certificate() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let mut worker = blocked(cluster, 1, "BRPOP jobs 0").await;
+        let mut impostor = as_forwarder(cluster, "n1", true).await;
+        assert!(!is_open(&mut impostor).await);
+        ask(cluster, 0, "LPUSH jobs job").await;
+        assert_eq!(next(&mut worker).await.unwrap().array()[1].text(), "job");
+    });
+}
+
+#[test]
+fn a_held_worker_times_out_once_it_has_been_tried_again() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let mut served = blocked(cluster, 1, "BRPOP jobs 0.5").await;
+        let mut idle = blocked(cluster, 1, "BRPOP nothing 0.5").await;
+        cluster.cut(0, 1);
+        sleep(200 * MILLISECOND).await;
+        ask(cluster, 0, "LPUSH jobs job").await;
+        cluster.wait(1).await;
+        cluster.heal();
+        assert_eq!(next(&mut served).await.unwrap().array()[1].text(), "job");
+        assert_eq!(next(&mut idle).await.unwrap(), Value::Null);
     });
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use dd_transport_quic::{Identity, Renewal, SharedSecret};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::cluster::certificate::{Certificate, Validity};
@@ -18,7 +19,7 @@ const RENEWAL_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) struct Credentials {
-    pub(super) identity: Identity,
+    pub(super) identity: watch::Sender<Identity>,
     /// Handle for renewing the running transport's certificate.
     pub(super) renewal: Renewal,
     /// The secret from which `identity` was derived, and when.
@@ -29,7 +30,8 @@ impl Credentials {
     /// Switches to `identity`, and stops renewing from a secret.
     pub(super) fn renew(&mut self, identity: Identity, of: &Certificate) -> Result<(), RenewError> {
         self.renewal.renew(&identity)?;
-        (self.identity, self.secret) = (identity, None);
+        self.identity.send_replace(identity);
+        self.secret = None;
         self.track(of);
         Ok(())
     }
@@ -40,14 +42,16 @@ impl Credentials {
         secret: SharedSecret,
         of: &Certificate,
     ) -> Result<(), RenewError> {
-        self.renew(secret.identity(self.identity.node())?, of)?;
+        let identity = secret.identity(self.identity.borrow().node())?;
+        self.renew(identity, of)?;
         self.secret = Some((secret, SystemTime::now()));
         Ok(())
     }
 
     /// Publishes the validity of the current identity in `certificate`.
     pub(super) fn track(&self, certificate: &Certificate) {
-        let (identity, node) = (&self.identity, self.identity.node().clone());
+        let identity = self.identity.borrow();
+        let node = identity.node().clone();
         let validity = Validity::new(node, identity.renew_from(), identity.valid_until());
         *certificate.lock() = Some(validity);
     }

@@ -146,11 +146,13 @@ pub enum ProblemKind {
     LeaderSilent,
     /// A role for which this node campaigns keeps changing hands.
     LeaderUnstable,
+    /// This node acknowledges writes from its disk, and its commits have been slow for some time.
+    DiskSlow,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 57] = [
+    pub(crate) const ALL: [Self; 58] = [
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,
@@ -188,6 +190,7 @@ impl ProblemKind {
         Self::MemoryLimitRaised,
         Self::ExpiredValuesKept,
         Self::DiskLow,
+        Self::DiskSlow,
         Self::ClockWrong,
         Self::FilesDeleted,
         Self::CertificateEndsSoon,

@@ -10,36 +10,40 @@ impl Diagnosis<'_> {
             return;
         };
         let local = self.local();
-        let no_primary = |cause: &str| format!("{local} knows no primary: {cause}");
-        let problem = match outage {
-            PrimaryOutage::Electing => self.report(
-                ProblemKind::NoPrimary,
-                no_primary("none has been elected yet"),
+        let remedy = match outage {
+            PrimaryOutage::Electing => {
                 "Wait a few seconds. Only a node that has caught up and has --redis-primary can be \
-                 elected",
-            ),
-            PrimaryOutage::NoMajority => self.report(
-                ProblemKind::NoPrimary,
-                no_primary("it can't reach a majority of nodes that have a vote"),
-                "Start or reconnect the other nodes. More than half of --nodes are needed",
-            ),
-            PrimaryOutage::TooFewMembers => self.report(
-                ProblemKind::NoPrimary,
-                no_primary("the cluster has no more than half of its --nodes"),
-                "Add nodes, or restart the members with a lower --nodes",
-            ),
-            PrimaryOutage::OutdatedMember(node) => self.report(
-                ProblemKind::NoPrimary,
-                no_primary(&format!("{node} runs a version that can't elect one")),
-                format!("Upgrade {node}, or remove it from the cluster"),
-            ),
-            PrimaryOutage::Unreachable(error) => self.report(
-                ProblemKind::PrimaryUnreachable,
-                format!("{local} can't forward clients to the primary: {error}"),
+                 elected"
+            }
+            PrimaryOutage::NoMajority => {
+                "Start or reconnect the other nodes. More than half of --nodes are needed"
+            }
+            PrimaryOutage::TooFewMembers => {
+                "Add nodes, or restart the members with a lower --nodes"
+            }
+            PrimaryOutage::OutdatedMember(node) => {
+                &format!("Upgrade {node}, or remove it from the cluster")
+            }
+            PrimaryOutage::Unconfirmed => {
+                "More than half of the nodes need a disk that is neither full nor stalled. If the \
+                 disks work, the nodes are overloaded, or busy with a very large command"
+            }
+            PrimaryOutage::Unreachable(_) => {
                 "If the primary is running, let the nodes reach each other's --redis-primary port \
-                 over TCP, at the IP addresses that they use for the cluster",
+                 over TCP, at the IP addresses that they use for the cluster"
+            }
+        };
+        let (kind, text) = match outage {
+            PrimaryOutage::Unreachable(_) => (
+                ProblemKind::PrimaryUnreachable,
+                format!("{local} can't forward clients to the primary: {outage}"),
+            ),
+            _ => (
+                ProblemKind::NoPrimary,
+                format!("{local} knows no primary: {outage}"),
             ),
         };
+        let problem = self.report(kind, text, remedy);
         problem.node = Some(local.clone());
         problem.since = Some(*since);
     }

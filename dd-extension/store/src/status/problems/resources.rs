@@ -174,6 +174,18 @@ impl Diagnosis<'_> {
             );
             self.report(ProblemKind::MemoryLow, text, remedy).node = Some(local.clone());
         }
+        // Other modes keep no client waiting for the disk.
+        if let Some((time, lasted)) = status.slow_disk.filter(|_| status.acknowledges_from_disk) {
+            let text = format!(
+                "the disk of {local} takes {} ms per commit",
+                time.as_millis()
+            );
+            let remedy = "Use a faster disk, or one that other programs don't keep busy. Once most \
+                nodes are this slow, each acknowledged write takes that long";
+            let since = self.now.checked_sub(lasted);
+            let problem = self.report(ProblemKind::DiskSlow, text, remedy);
+            (problem.node, problem.since) = (Some(local.clone()), since);
+        }
         if let Some(disk) = &status.disk {
             let low = disk.free.filter(|free| *free < disk.needed());
             let low = low.map(|free| (free / 1_000_000, disk.needed() / 1_000_000));

@@ -50,7 +50,7 @@ fn remedy_for(obstacle: &PrimaryOutage) -> String {
         PrimaryOutage::OutdatedMember(node) => {
             format!("Upgrade or remove {node}, whose version can't elect one")
         }
-        PrimaryOutage::Electing | PrimaryOutage::Unreachable(_) => {
+        _ => {
             "Check that this node has caught up, and that its campaign is not cancelled before it \
              can win. `Role::run` keeps it running"
                 .into()

@@ -7,7 +7,7 @@
 
 use dd_gossip_types::NodeId;
 
-use crate::core::peer::{APP_FEATURE, KNOWS_TERM};
+use crate::core::peer::{APP_FEATURE, FORWARDS_SECURELY, KNOWS_TERM};
 use crate::core::peers::Peers;
 
 /// Whether the other members support the application's feature. For a member that is down, we
@@ -24,13 +24,15 @@ pub enum FeatureSupport {
 }
 
 impl Peers {
-    /// Records whether the process of `node`, which has advertised `features`, supports the feature
-    /// and knows the term.
+    /// Records whether the process of `node`, which has advertised `features`, supports the feature,
+    /// knows the term and forwards securely.
     pub(crate) fn record_app_features(&mut self, node: &NodeId, features: u64) {
         let Some(peer) = self.get_mut(node) else {
             return;
         };
         peer.lacks_term = features & KNOWS_TERM == 0;
+        let process = peer.process.as_ref().map(|it| it.replica);
+        peer.plain_forwarder = process.filter(|_| features & FORWARDS_SECURELY == 0);
         let support = match features & APP_FEATURE {
             0 => FeatureSupport::Unsupported,
             _ => FeatureSupport::Supported,

@@ -43,7 +43,6 @@ const ON: &str = r#"on() { nsenter --target "$(pgrep -P "$(cat n$1/pid)" -x syst
 const HAPROXY: &str = r#"options=/etc/dd-node/dd-node.toml
 restart() { for n in 1 2 3; do on $n "$1; systemctl restart dd-node"; done; }
 accepts() { eventually "[ \"\$(curl -s 'localhost:8404/;csv' | grep -c '^redis,n.,.*,$1,')\" = $2 ]"; }
-sed -i "s/PASSWORD/$REDISCLI_AUTH/" haproxy.cfg
 printf 'listen stats\n bind 127.0.0.1:8404\n mode http\n stats uri /\n' > stats.cfg
 start haproxy -f haproxy.cfg -f stats.cfg
 accepts L7OK 3
@@ -77,7 +76,7 @@ pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
         ("dd-node.toml", "deploying.md", "node = \"n1\""),
         ("enable", "deploying.md", "systemctl enable"),
         ("greet", "deploying.md", "set greeting"),
-        ("haproxy.cfg", "migrating.md", "tcp-check"),
+        ("haproxy.cfg", "migrating.md", "httpchk"),
         ("directory", "backups.md", "install -d"),
         ("nightly", "backups.md", "#!/bin/sh"),
     ] {

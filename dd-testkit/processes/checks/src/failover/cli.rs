@@ -43,12 +43,17 @@ impl Endpoint {
     /// Starts a `redis-cli` that reads commands from its input, and prints replies as CSV.
     /// Connection errors go to the same output.
     pub(super) fn start_cli(&self) -> Result<Process> {
+        self.start_cli_with(&[])
+    }
+
+    /// Like [`start_cli`](Self::start_cli), with further `arguments`.
+    pub(super) fn start_cli_with(&self, arguments: &[&str]) -> Result<Process> {
         let script = r#"exec redis-cli --csv --no-auth-warning -u "$REDIS_URL" "$@" 2>&1"#;
         let mut command = self.command(&["sh", "-c", script, "sh"]);
         if let Some(certificate) = &self.certificate {
             command.arg("--cacert").arg(certificate);
         }
-        Process::start(&mut command, Some).context("starting redis-cli")
+        Process::start(command.args(arguments), Some).context("starting redis-cli")
     }
 }
 

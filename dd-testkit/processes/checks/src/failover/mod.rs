@@ -10,6 +10,7 @@ mod checks;
 mod cli;
 mod commands;
 mod frameworks;
+mod handover;
 mod history;
 mod hosts;
 mod probe;
@@ -27,6 +28,7 @@ use dd_processes::cluster::{NODES, TIMEOUT, await_primary};
 
 use checks::Verdict;
 use frameworks::Framework;
+use handover::Witnesses;
 use history::{History, Phase};
 use hosts::{Fault, Hosts, next_node};
 
@@ -51,8 +53,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(150);
 ///
 /// Checks that no INCR result repeats, that GETDEL returns each token at most once, that lists,
 /// BullMQ, Celery and Sidekiq keep every acknowledged job, that locked PHP sessions lose no update
-/// while nothing fails, that a new primary serves in time, and that a follower's fault causes no
-/// failover. The history and the clients' logs are written to target/failover.
+/// while nothing fails, that a new primary serves in time, that a follower's fault causes no
+/// failover, and that a planned stop fails no reconnect and times out no worker that has jobs. The
+/// history and the clients' logs are written to target/failover.
 ///
 /// Needs root on Linux, iproute2 and redis-cli. The frameworks need npm, Python, and Debian's
 /// ruby-sidekiq, php-cli and php-redis.
@@ -216,6 +219,9 @@ fn fail_over(hosts: &mut Hosts, fault: Fault, history: &History) -> Result<(usiz
     let (old, _) = await_primary(&nodes, |at| probes[at].replication())?;
     nodes.retain(|at| *at != old);
 
+    let witnesses = (fault == Fault::Stop).then(|| Witnesses::connect(&hosts.endpoints(), old));
+    let witnesses = witnesses.transpose()?;
+
     history.record("cluster", old, &format!("{fault:?}"));
     let began = Instant::now();
     hosts.inject(fault, old)?;
@@ -235,6 +241,7 @@ fn fail_over(hosts: &mut Hosts, fault: Fault, history: &History) -> Result<(usiz
         Fault::Stop => slowest,
         _ => began.elapsed(),
     };
+    witnesses.map_or(Ok(()), Witnesses::check)?;
     history.record("cluster", new, &format!("primary {term}"));
     println!(
         "{fault:?} {}. {} serves term {term} after {time:.2?}.",

@@ -6,6 +6,7 @@
 //! deletes what the other one wrote.
 
 mod load;
+mod primary;
 mod release;
 mod workload;
 
@@ -34,7 +35,7 @@ const FILL_BATCH: usize = 50;
 /// Upgrade three nodes from an earlier commit one at a time under load, and roll them back
 ///
 /// Checks that no confirmed write is lost, no deleted key returns, counters and TTLs are right,
-/// ready nodes answer every command, and the nodes converge.
+/// ready nodes answer every command, the primary ports serve, and the nodes converge.
 #[derive(Debug, Args)]
 pub(crate) struct Upgrade {
     /// The Git revision to upgrade from. Its dd-node is built once, and kept in target/upgrade
@@ -111,6 +112,7 @@ impl Upgrade {
             secret: Some("upgrade"),
             disks: true,
             redis: true,
+            primary: primary::is_supported_by(&old)?,
             relays: false,
             fast_probes: false,
             ..Settings::default()
@@ -127,12 +129,18 @@ impl Upgrade {
         let mut workloads = Vec::from_iter((0..NODES.len()).map(|n| Workload::new(n, self.seed)));
         self.fill(cluster, &mut workloads)
             .context("filling the store")?;
+        let mut last_id = 0;
         for (verb, program) in [("upgrade", new), ("roll back", old)] {
             cluster.settings.program = Some(program.to_owned());
             for (at, name) in NODES.iter().enumerate() {
                 let step = self.step(cluster, &mut workloads, at);
                 let summary = step.with_context(|| format!("{verb} {name}"))?;
                 println!("{verb} {name}: {summary}");
+                if cluster.settings.primary {
+                    let checked = primary::check(cluster, &mut last_id);
+                    let primary = checked.with_context(|| format!("after {verb} {name}"))?;
+                    println!("    all primary ports lead to {primary}");
+                }
                 // This direction gives every client a turn on a node that restarts.
                 workloads.rotate_left(1);
             }

@@ -2,7 +2,8 @@
 //!
 //! A beat is one byte, which the primary echoes. The beats tell the primary whether a job that it
 //! pops would reach the forwarder's client. The echoes tell the forwarder whether its clients are
-//! still being served. A primary that has never echoed runs an older version, and is not timed out.
+//! still being served, and on a secure link whether the primary passes its fences. A primary that has
+//! never echoed runs an older version, and is not timed out.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -16,9 +17,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::beats::{BEAT_INTERVAL, SERVING, STOPPING};
+use super::beats::{BEAT_INTERVAL, SERVING, STARTING, STOPPING, UNCONFIRMED};
+use super::header::{DialError, Purpose};
 use crate::candidate::TermId;
-use crate::header::Purpose;
 use crate::{DIAL_TIMEOUT, Primary, QUIET_TIME, Remote, Route};
 
 /// Delay before a forwarder replaces a link that has worked in this term.
@@ -71,6 +72,10 @@ impl Link {
         .await;
     }
 
+    pub(super) fn has_worked_in(&self, term: TermId) -> bool {
+        self.echo_in(term).is_some()
+    }
+
     fn echo_in(&self, term: TermId) -> Option<Echo> {
         self.latest_echo.borrow().filter(|echo| echo.term == term)
     }
@@ -105,7 +110,8 @@ impl Primary {
         loop {
             match self.connect(remote, Purpose::Link).await {
                 Ok(link) => {
-                    if *self.candidate.broken_link.borrow() != Some(term) {
+                    let is_plain = self.authenticator_for(remote).await.is_none();
+                    if is_plain && *self.candidate.broken_link.borrow() != Some(term) {
                         self.candidate.report(None);
                     }
                     let (from_primary, to_primary) = split(link);
@@ -116,7 +122,8 @@ impl Primary {
                     };
                     log!(debug, %error, "the link to the primary has closed");
                 }
-                Err(error) => self.report_unreachable(remote, &error),
+                Err(DialError::Declined) => {}
+                Err(DialError::Failed(error)) => self.report_unreachable(remote, &error),
             }
             sleep(match self.link.echo_in(term) {
                 Some(_) => REDIAL_DELAY,
@@ -132,7 +139,9 @@ impl Primary {
             let is_stopping = self.link.is_stopping.load(Ordering::SeqCst);
             let beat = if is_stopping { STOPPING } else { SERVING };
             primary.write_u8(beat).await?;
-            let interval = match self.link.clients.is_closed() {
+            primary.flush().await?;
+            let has_outage = self.candidate.status.lock().outage.is_some();
+            let interval = match self.link.clients.is_closed() && !has_outage {
                 true => self.candidate.config.probe,
                 false => BEAT_INTERVAL,
             };
@@ -149,7 +158,8 @@ impl Primary {
         // After an outage, a new connection works sooner than TCP retransmits on the old one.
         let patience = DIAL_TIMEOUT.max(2 * self.candidate.config.probe);
         loop {
-            let beat = timeout(patience, primary.read_u8()).await??;
+            let echo = timeout(patience, primary.read_u8()).await??;
+            let beat = echo & !(STARTING | UNCONFIRMED);
             if beat != SERVING && beat != STOPPING {
                 // An older primary at its client limit sends an error reply.
                 return Err(io::Error::other("the primary has refused the link"));
@@ -161,7 +171,11 @@ impl Primary {
             self.candidate
                 .broken_link
                 .send_if_modified(|it| it.take().is_some());
-            self.candidate.report(None);
+            self.candidate.report(match echo - beat {
+                0 => None,
+                STARTING => Some(PrimaryOutage::Electing),
+                _ => Some(PrimaryOutage::Unconfirmed),
+            });
         }
     }
 

@@ -1,25 +1,32 @@
 //! The primary's end of the links: which forwarders have beaten in this term, and when.
 //!
-//! A forwarder that has never beaten runs an older version, so nothing here applies to it. Links
-//! precede `AUTH`, so we keep state only for the names of members, and a closed link means nothing.
+//! A forwarder that has never beaten runs an older version, so nothing here applies to it. Plain
+//! links are not authenticated, so we keep state only for the names of members, and a closed link
+//! means nothing.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_store::{Member, MemberState, NodeId, Store};
+use dd_store::{Member, MemberState, NodeId, PrimaryOutage, Store};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::header::Header;
+use crate::candidate::Candidate;
 use crate::{Closed, POLL_INTERVAL};
 
 /// The beat of a forwarder that serves its clients.
 pub(crate) const SERVING: u8 = 0x01;
 /// The beat of a forwarder that is about to close its connections.
 pub(crate) const STOPPING: u8 = 0x02;
+/// Added to an echo on a secure link until the first fence of the term has passed.
+pub(super) const STARTING: u8 = 0x10;
+/// Added to an echo on a secure link while no majority confirms the primary.
+pub(super) const UNCONFIRMED: u8 = 0x20;
 /// Interval between the beats of a forwarder that has clients.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// Age of a forwarder's last beat at which its clients stop receiving elements.
@@ -45,13 +52,14 @@ struct Beat {
 }
 
 impl Beats {
-    /// Records and echoes the beats on `link`, until it fails or `node` opens another.
-    pub(crate) async fn echo(
+    /// Records and echoes the beats on `link`, until it fails or its node opens another.
+    pub(super) async fn echo(
         &self,
-        store: &Store,
-        node: &NodeId,
+        candidate: &Candidate,
+        header: &Header,
         link: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> io::Result<()> {
+        let (store, node) = (&candidate.store, &header.forwarder);
         generation_of(store, node)?;
         let (sender, is_replaced) = oneshot::channel();
         self.links.lock().insert(node.clone(), sender);
@@ -65,7 +73,13 @@ impl Beats {
                     silence: Duration::ZERO,
                 };
                 self.latest.lock().insert(node.clone(), beat);
-                link.write_u8(byte).await?;
+                let state = match &candidate.status.lock().outage {
+                    Some((PrimaryOutage::Unconfirmed, _)) if header.is_authenticated => UNCONFIRMED,
+                    Some(_) if header.is_authenticated => STARTING,
+                    _ => 0,
+                };
+                link.write_u8(byte | state).await?;
+                link.flush().await?;
             }
         };
         tokio::select! {
