@@ -3,7 +3,7 @@
 //! Everything here only serves availability: it decides when to fail over, and keeps nodes from
 //! deposing each other. Any node could claim a term at any time without losing a write.
 
-use crdt_core::holds;
+use crdt_core::{ReplicaId, holds};
 use dd_gossip::{Term, TermView};
 use dd_store::{Member, MemberState, PrimaryOutage};
 use tokio::time::{Instant, sleep};
@@ -36,7 +36,11 @@ impl<'a> Election<'a> {
     pub(crate) async fn follow_until_claimed(&mut self) -> Term {
         loop {
             let view = self.candidate.term().await;
-            if self.follow(&view) {
+            let mut plain = None;
+            if let Some(term) = &view.term {
+                plain = self.candidate.store.plain_forwarder(&term.node).await;
+            }
+            if self.follow(&view, plain.map(|(process, _)| process)) {
                 self.vacant_since = None;
                 if let Some(term) = self.candidate.claim(self.term.as_ref()).await {
                     return term;
@@ -46,8 +50,9 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Updates the route from `view`. Returns `true` if it is our turn to claim the next term.
-    fn follow(&mut self, view: &TermView) -> bool {
+    /// Updates the route from `view`. Returns `true` if it is our turn to claim the next term. `plain`
+    /// is a process that only forwards in plain text.
+    fn follow(&mut self, view: &TermView, plain: Option<ReplicaId>) -> bool {
         let candidate = self.candidate;
         let has_majority = view.can_reach_quorum && candidate.config.has_members(view);
         if self.term != view.term {
@@ -58,7 +63,7 @@ impl<'a> Election<'a> {
             self.grace_period_start = Instant::now();
         }
         let members = candidate.store.election_members();
-        if let Some(remote) = self.remote_primary(view, &members, has_majority) {
+        if let Some(remote) = self.remote_primary(view, &members, has_majority, plain) {
             self.vacant_since = None;
             if !matches!(&*candidate.route.borrow(), Route::Remote(known) if *known == remote) {
                 candidate.route_to(Route::Remote(remote.clone()), &remote.term);
@@ -86,6 +91,7 @@ impl<'a> Election<'a> {
         view: &TermView,
         members: &[Member],
         has_majority: bool,
+        plain: Option<ReplicaId>,
     ) -> Option<Remote> {
         let term = self.term.as_ref()?;
         if term.is_resigned || term.node == *self.candidate.store.node() {
@@ -100,6 +106,7 @@ impl<'a> Election<'a> {
         (is_running || is_in_grace_period).then(|| Remote {
             term: term.clone(),
             address: member.address.clone(),
+            is_plain: plain == Some(term.process),
         })
     }
 

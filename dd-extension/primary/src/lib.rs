@@ -20,7 +20,8 @@
 //! | `role` | the public API of roles, and the turns of their candidates |
 //! | `candidate` | the state of one process in one election |
 //! | `election` | follows the primary's term, and claims the next one when it is vacant |
-//! | `tenure` | runs the fences while this node is the primary, and resigns |
+//! | `tenure` | watches the term while this node is the primary, and resigns |
+//! | `rounds`, `fences` | runs the fences and their checks, and holds their state |
 //! | `gate` | lets one connection wait for fences |
 //! | `watchdog` | notices a fence that does not pass |
 //! | `forwarding` | routes a new connection, and copies its bytes to and from the primary |
@@ -34,9 +35,11 @@ macro_rules! log {
 
 mod candidate;
 mod election;
+mod fences;
 mod forwarding;
 mod gate;
 mod role;
+mod rounds;
 mod tenure;
 mod watchdog;
 
@@ -55,11 +58,11 @@ use tokio::time::Instant;
 
 use crate::candidate::{Candidate, TermId};
 use crate::election::Election;
+use crate::fences::Fences;
 use crate::forwarding::Link;
-use crate::gate::Fences;
 use crate::tenure::Tenure;
 
-pub use crate::forwarding::{Addresses, Admitted, Authenticating, Authenticator};
+pub use crate::forwarding::{Addresses, Admitted, Authenticating, Authenticator, Distrust};
 pub use crate::gate::{Closed, Gate};
 pub use crate::role::{
     CampaignError, FencingToken, LeaderChanges, LeaderGuard, LeadershipLost, MAX_ROLE_NAME,
@@ -156,6 +159,8 @@ struct Remote {
     term: Term,
     /// The member's cluster address.
     address: String,
+    /// Whether the primary's process is known to lack support for TLS between nodes.
+    is_plain: bool,
 }
 
 /// One node's part in the election, and the router for the connections to its port.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_gossip::{Term, TermView};
+use dd_gossip::Term;
 use dd_store::{BarrierError, FollowedRole, NodeId, PrimaryOutage};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::candidate::{Candidate, TermId};
-use crate::gate::Fences;
+use crate::fences::Fences;
 use crate::watchdog::watch_fences;
 use crate::{POLL_INTERVAL, ROLE_STEP_DOWN_TIME, Route};
 
@@ -29,7 +29,7 @@ const HANDOVER_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The reason why a tenure ends.
 #[derive(Debug, thiserror::Error)]
-enum End {
+pub(crate) enum End {
     #[error("this node is stopping")]
     Stopping,
     #[error("{0} is up but can't reach this node's port: check the network between them")]
@@ -61,7 +61,7 @@ impl End {
 }
 
 pub(crate) struct Tenure {
-    candidate: Arc<Candidate>,
+    pub(crate) candidate: Arc<Candidate>,
     term: Term,
     pub(crate) fences: Arc<Fences>,
 }
@@ -85,8 +85,8 @@ impl Tenure {
         let steps_down = candidate.role.is_some() && holds!("unconfirmed-leader-steps-down");
         let end = tokio::select! {
             biased;
-            () = self.fences.stalled(ROLE_STEP_DOWN_TIME), if steps_down => End::Unconfirmed(ROLE_STEP_DOWN_TIME),
-            end = self.run_fences() => end,
+            () = self.fences.unconfirmed_for(ROLE_STEP_DOWN_TIME), if steps_down => End::Unconfirmed(ROLE_STEP_DOWN_TIME),
+            end = self.run_rounds() => end,
             end = self.watch_cluster(), if candidate.role.is_none() => end,
             end = self.watch_role() => end,
             time = watch_fences(candidate, &self.fences), if candidate.role.is_none() => End::Unconfirmed(time),
@@ -108,60 +108,9 @@ impl Tenure {
         candidate.role.iter().for_each(|role| role.count_tenure(-1));
     }
 
-    /// Runs one fence at a time, for all connections that are waiting. Without any, it runs one per
-    /// probe interval, so that an idle primary also notices that it is cut off.
-    async fn run_fences(&self) -> End {
-        loop {
-            if let Err(end) = self.fence_with_retries().await {
-                return end;
-            }
-            // A timeout also starts a fence.
-            let _ = timeout(self.candidate.config.probe, self.fences.wanted()).await;
-        }
-    }
-
-    /// Repeats a fence until it passes. The caller decides when that has taken too long.
-    async fn fence_with_retries(&self) -> Result<(), End> {
-        let first = Instant::now();
-        loop {
-            let fence = self.fences.begin();
-            match self.fence().await {
-                Ok(()) => {
-                    self.candidate.record_fence(first.elapsed());
-                    self.fences.pass(fence);
-                    return Ok(());
-                }
-                Err(End::NoQuorum(_)) if self.may_retry() => sleep(POLL_INTERVAL).await,
-                Err(end) => return Err(end),
-            }
-        }
-    }
-
-    fn may_retry(&self) -> bool {
-        !*self.candidate.is_stopping.borrow() && holds!("failed-fence-is-retried")
-    }
-
-    /// Waits until a majority has everything that this node has seen, and then checks with a
-    /// majority that the term is still ours.
-    ///
-    /// The rounds must not overlap. Otherwise a successor could write its term after our read and
-    /// read before our write, and neither would see the other.
-    async fn fence(&self) -> Result<(), End> {
-        let Candidate { store, config, .. } = &*self.candidate;
-        // Check around each round, because its quorum depends on the members at that time.
-        self.check(&self.candidate.term().await)?;
-        if holds!("fence-confirms-writes") {
-            store.confirmed_seen(config.quorum()).await?;
-        }
-        self.check(&self.candidate.term().await)?;
-        if holds!("fence-reads-the-term") {
-            store.refreshed(config.quorum()).await?;
-        }
-        self.check(&self.candidate.term().await)
-    }
-
-    /// Fails unless `view` shows that this process may act as the primary.
-    fn check(&self, view: &TermView) -> Result<(), End> {
+    /// Fails unless the local replica shows that this process may act as the primary.
+    pub(crate) async fn verify(&self) -> Result<(), End> {
+        let view = &self.candidate.term().await;
         if view.term.as_ref() != Some(&self.term) {
             Err(End::Deposed)
         } else if view.running != Some(self.term.process) {
@@ -187,7 +136,7 @@ impl Tenure {
                 !member.state.is_alive() || beats.is_silent(&member.node, silence)
             });
             self.fences.set_down(down.map(|it| it.node).collect());
-            if let Err(end) = self.check(&self.candidate.term().await) {
+            if let Err(end) = self.verify().await {
                 return end;
             }
         }
@@ -201,7 +150,7 @@ impl Tenure {
         let mut last = None;
         loop {
             last = Some(role.wait_for(|view| Some(view) != last.as_ref()).await);
-            if let Err(end) = self.check(&self.candidate.term().await) {
+            if let Err(end) = self.verify().await {
                 return end;
             }
         }

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use crate::POLL_INTERVAL;
 use crate::candidate::Candidate;
-use crate::gate::Fences;
+use crate::fences::Fences;
 
 /// Maximum time for one fence, however steadily it advances.
 const MAX_FENCE_TIME: Duration = Duration::from_secs(60);
@@ -24,8 +24,7 @@ type Delivery = Vec<(NodeId, Option<[u64; 3]>)>;
 /// slow script does not add to them.
 #[derive(Default)]
 struct Wait {
-    /// The number of the last fence that has passed.
-    after: Option<u64>,
+    fence: Option<u64>,
     time: Duration,
     idle_time: Duration,
     events: Option<Context>,
@@ -47,14 +46,15 @@ pub(crate) async fn watch_fences(candidate: &Candidate, fences: &Fences) -> Dura
             }
             wait.delivery = delivery;
         }
-        let after = fences.waiting_after();
-        if after.is_none() || after != wait.after {
+        let fence = fences.oldest_pending();
+        if fence.is_none() || fence != wait.fence {
             wait = Wait::default();
         }
-        wait.after = after;
+        wait.fence = fence;
         wait.time += POLL_INTERVAL;
         wait.idle_time += POLL_INTERVAL;
-        if wait.time > patience / 2 {
+        // A load balancer would close the connections that wait for a large write.
+        if wait.idle_time > patience / 2 {
             candidate.report(Some(PrimaryOutage::Unconfirmed));
         }
         let is_overdue = wait.idle_time > patience || wait.time > MAX_FENCE_TIME.max(patience);

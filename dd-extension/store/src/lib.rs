@@ -84,6 +84,8 @@ pub use api::budgets::{Budgets, OpenBudgets};
 pub use api::cached::{Cached, SharedCached};
 pub use api::counter_handle::CounterHandle;
 pub use api::counting::{CountBudgetError, TryCountError};
+#[doc(hidden)]
+pub use api::delivery::Delivered;
 pub use api::permit::{Permit, Refund, ReserveError};
 pub use api::presence::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use api::quorum::{BarrierError, MAX_DEADLINE, Token};

@@ -80,7 +80,7 @@ fn a_reset_of_the_replica_ends_the_term() {
     simulate(async |machine| {
         let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
         let port = open_port(&c, 3);
-        let gate = connect(&port).await;
+        let mut gate = connect(&port).await;
         corrupt(machine, &a.store).await;
         until(|| repairs(&c.store) == 1 && c.store.is_ready()).await;
         assert_eq!(soon(gate.fence()).await, Err(Closed));

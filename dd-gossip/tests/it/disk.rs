@@ -385,7 +385,7 @@ fn tombstone_collection_is_persisted_without_compaction() {
 }
 
 /// A node's disk and its log.
-struct NodeDisk {
+pub(crate) struct NodeDisk {
     name: &'static str,
     disk: FaultyDisk,
     log: DiskLog<FaultyDisk>,
@@ -393,7 +393,10 @@ struct NodeDisk {
 
 /// Creates three replicas that only acknowledge persisted writes.
 fn with_disks() -> (Net, [NodeDisk; 3]) {
-    let names = ["a", "b", "c"];
+    named_with_disks(["a", "b", "c"])
+}
+
+pub(crate) fn named_with_disks<const N: usize>(names: [&'static str; N]) -> (Net, [NodeDisk; N]) {
     let mut net = Net::of(&names);
     let disks = names.map(|name| {
         let disk = FaultyDisk::new();
@@ -409,7 +412,7 @@ fn with_disks() -> (Net, [NodeDisk; 3]) {
     (net, disks)
 }
 
-fn commit(net: &mut Net, disk: &mut NodeDisk) {
+pub(crate) fn commit(net: &mut Net, disk: &mut NodeDisk) {
     let snapshot = net[disk.name].disk_snapshot().with_vote();
     let kept = disk.log.commit(&snapshot).unwrap();
     let now = net.now;

@@ -49,11 +49,11 @@ fn commit_is_truncated_after_a_failed_fsync() {
             }
             log.commit(&net["a"].disk_snapshot()).unwrap();
             net.write::<LwwRegister<String>>("a", "text", |text| text.set("x"));
-            // The commit makes two record writes, an fsync and, if that fails, a truncation. Fail
+            // The commit makes one write, an fsync and, if that fails, a truncation. Fail
             // the fsync, and optionally the truncation.
-            disk.fail_at(disk.calls() + 3);
+            disk.fail_at(disk.calls() + 2);
             if !is_cut {
-                disk.fail_at(disk.calls() + 4);
+                disk.fail_at(disk.calls() + 3);
             }
             log.commit(&net["a"].disk_snapshot()).unwrap_err();
             let faults = disk.faults();

@@ -55,3 +55,4 @@ mod sync;
 mod syncing;
 mod tombstone_gc;
 mod transactions;
+mod witnesses;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use dd_primary::{Authenticating, Authenticator, Dial, Upstream};
+use dd_primary::{Authenticating, Authenticator, Dial, Distrust, Upstream};
 use dd_store::NodeId;
 use dd_store::types::ReplicaId;
 use tokio::io::{
@@ -60,10 +60,10 @@ impl Authenticator for Names {
         &'a self,
         mut stream: Box<dyn Upstream>,
         node: &'a NodeId,
-    ) -> Authenticating<'a, Box<dyn Upstream>> {
+    ) -> Authenticating<'a, (Box<dyn Upstream>, Distrust)> {
         Box::pin(async move {
             assert_eq!(self.exchange(&mut stream).await?, *node);
-            Ok(stream)
+            Ok((stream, Box::pin(std::future::pending()) as _))
         })
     }
 

@@ -133,10 +133,10 @@ impl Host for SimHost {
 
     fn wait_for_disk(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         let start = Instant::now();
-        let is_busy = move || start.elapsed() < self.state.lock().commit_time;
+        let left = move || (self.state.lock().commit_time).saturating_sub(start.elapsed());
         Box::pin(async move {
-            while is_busy() {
-                sleep(DISK_POLL_INTERVAL).await;
+            while !left().is_zero() {
+                sleep(left().min(DISK_POLL_INTERVAL)).await;
             }
         })
     }

@@ -82,6 +82,54 @@ fn renew_closes_the_connections_that_it_no_longer_trusts() {
     });
 }
 
+#[test]
+fn a_forwarder_passes_on_the_last_replies_of_a_primary_that_it_no_longer_trusts() {
+    const NEW: &str = "second-secret-0123456789abcdef0123456789abcdef";
+    let mut nodes = start_cluster("127.0.0.1:0");
+    let forwarder = (agreed_primary(&nodes) + 1) % 3;
+    let jobs = 20_000;
+    let mut admin = logged_in(&nodes[forwarder].primary).unwrap();
+    for _ in 0..jobs / 2000 {
+        admin
+            .ask(&format!("RPUSH jobs{}", " job".repeat(2000)))
+            .unwrap();
+    }
+    let workers = [(); 8].map(|()| logged_in(&nodes[forwarder].primary).unwrap());
+    let mut renew = |at: usize, secrets: &str| {
+        std::fs::write(nodes[at].data.path().join("secret"), secrets).unwrap();
+        assert!(nodes[at].program.ask("renew").starts_with("ok valid for "));
+    };
+    (0..3).for_each(|at| renew(at, &format!("{SECRET}\n{NEW}")));
+    let workers = workers.map(|mut worker| {
+        let pops = std::iter::from_fn(move || worker.ask("BRPOP jobs 0").ok());
+        std::thread::spawn(|| pops.count())
+    });
+    wait_until("the workers are busy", || {
+        admin.ask("LLEN jobs").unwrap() != format!(":{jobs}")
+    });
+    renew(forwarder, NEW);
+    let done: usize = workers.map(|it| it.join().unwrap()).iter().sum();
+    assert_eq!(
+        nodes[forwarder].ask("LLEN jobs").unwrap(),
+        format!(":{}", jobs - done)
+    );
+}
+
+#[test]
+fn a_slow_script_on_a_forwarder_does_not_delay_its_new_clients() {
+    let nodes = start_cluster("127.0.0.1:0");
+    let forwarder = &nodes[(agreed_primary(&nodes) + 1) % 3];
+    let (mut script, mut admin) = (
+        logged_in(&forwarder.redis).unwrap(),
+        logged_in(&forwarder.redis).unwrap(),
+    );
+    script.send(b"EVAL \"while true do end\" 0\r\n").unwrap();
+    // The script has the lock by then. If not, this test only passes more easily.
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    assert_eq!(forwarder.ask("INCR id").unwrap(), ":1");
+    assert_eq!(admin.ask("SCRIPT KILL").unwrap(), "+OK");
+}
+
 #[cfg(target_os = "linux")]
 mod linux {
     use std::io::copy;

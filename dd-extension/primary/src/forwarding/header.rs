@@ -13,6 +13,7 @@
 //! Plain headers are for clusters without certificates, and for versions that know no other. A version
 //! without links takes a link for a client of another process, and closes the connection.
 
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -37,6 +38,9 @@ const DECLINED: u8 = 0;
 /// A handshake between two nodes.
 pub type Authenticating<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
+/// Completes once we no longer trust the other end of a connection.
+pub type Distrust = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// Authenticates and encrypts the connections between nodes.
 pub trait Authenticator: Send + Sync {
     /// Secures a `stream` that we have opened, and checks that it leads to `node`. Shutting the result
@@ -45,9 +49,10 @@ pub trait Authenticator: Send + Sync {
         &'a self,
         stream: Box<dyn Upstream>,
         node: &'a NodeId,
-    ) -> Authenticating<'a, Box<dyn Upstream>>;
+    ) -> Authenticating<'a, (Box<dyn Upstream>, Distrust)>;
 
-    /// Secures a `stream` that another node has opened, and returns that node's name.
+    /// Secures a `stream` that another node has opened, and returns that node's name. Reading from
+    /// the result fails once we no longer trust that node.
     fn accept(&self, stream: Box<dyn Upstream>) -> Authenticating<'_, (Box<dyn Upstream>, NodeId)>;
 
     /// Returns true if other nodes no longer accept our certificate.
@@ -187,15 +192,8 @@ impl Primary {
     }
 
     /// Returns our authenticator, unless the process of `remote` is known to lack support for it.
-    pub(super) async fn authenticator_for(&self, remote: &Remote) -> Option<&dyn Authenticator> {
-        let authenticator = self.candidate.authenticator.as_deref()?;
-        let plain = self
-            .candidate
-            .store
-            .plain_forwarder(&remote.term.node)
-            .await;
-        let is_plain = plain.is_some_and(|(process, _)| process == remote.term.process);
-        (!is_plain).then_some(authenticator)
+    pub(super) fn authenticator_for(&self, remote: &Remote) -> Option<&dyn Authenticator> {
+        (self.candidate.authenticator.as_deref()).filter(|_| !remote.is_plain)
     }
 
     /// Connects to the primary and sends the header. On a secure connection, also waits until the
@@ -204,8 +202,8 @@ impl Primary {
         &self,
         remote: &Remote,
         purpose: Purpose,
-    ) -> Result<Box<dyn Upstream>, DialError> {
-        let authenticator = self.authenticator_for(remote).await;
+    ) -> Result<(Box<dyn Upstream>, Distrust), DialError> {
+        let authenticator = self.authenticator_for(remote);
         let dialing = (self.dial)(&remote.address, remote.term.port);
         let mut stream = timeout(DIAL_TIMEOUT, dialing)
             .await
@@ -218,7 +216,7 @@ impl Primary {
                 Purpose::Link => [&[PLAIN][..], &PLAIN_LINK[..], &name, &process[..]].concat(),
             };
             stream.write_all(&header).await?;
-            return Ok(stream);
+            return Ok((stream, Box::pin(pending())));
         };
         let (kind, addresses) = match purpose {
             Purpose::Client(addresses) => (CLIENT, addresses),
@@ -229,11 +227,11 @@ impl Primary {
         let header = [&[kind][..], &process[..], &with_length(&addresses)?].concat();
         let handshake = async {
             stream.write_u8(SECURE).await?;
-            let mut stream = authenticator.connect(stream, &remote.term.node).await?;
+            let (mut stream, distrust) = authenticator.connect(stream, &remote.term.node).await?;
             stream.write_all(&header).await?;
             stream.flush().await?;
             match stream.read_u8().await? {
-                ACCEPTED => Ok(stream),
+                ACCEPTED => Ok((stream, distrust)),
                 _ => Err(DialError::Declined),
             }
         };

@@ -109,8 +109,8 @@ impl Primary {
         let term = TermId::of(&remote.term);
         loop {
             match self.connect(remote, Purpose::Link).await {
-                Ok(link) => {
-                    let is_plain = self.authenticator_for(remote).await.is_none();
+                Ok((link, distrust)) => {
+                    let is_plain = self.authenticator_for(remote).is_none();
                     if is_plain && *self.candidate.broken_link.borrow() != Some(term) {
                         self.candidate.report(None);
                     }
@@ -119,6 +119,7 @@ impl Primary {
                         biased;
                         failed = self.receive_echoes(from_primary, term) => failed,
                         failed = self.send_beats(to_primary) => failed,
+                        () = distrust => Err(io::Error::other("its certificate is no longer trusted")),
                     };
                     log!(debug, %error, "the link to the primary has closed");
                 }

@@ -22,12 +22,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::beats::Beats;
-pub use self::header::{Addresses, Authenticating, Authenticator};
+pub use self::header::{Addresses, Authenticating, Authenticator, Distrust};
 use self::header::{DialError, Header, Purpose};
 pub(crate) use self::link::Link;
 use self::relay::relay;
 use crate::candidate::TermId;
-use crate::gate::Fences;
+use crate::fences::Fences;
 use crate::{Closed, Gate, Primary, Remote, Route, Upstream};
 
 /// How long a new connection waits for a primary, unless there is a planned handover.
@@ -148,7 +148,10 @@ impl Primary {
                         dialed = self.connect(&remote, Purpose::Client(addresses)) => Some(dialed),
                     };
                     match dialed {
-                        Some(Ok(upstream)) => {
+                        Some(Ok((upstream, distrust))) => {
+                            let end = async {
+                                tokio::select! { biased; () = end => {}, () = distrust => {} }
+                            };
                             return relay(stream, upstream, end).await.map(|()| None);
                         }
                         Some(Err(DialError::Declined)) => patience = PrimaryStatus::HANDOVER_TIME,

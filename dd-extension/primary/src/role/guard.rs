@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::FencingToken;
 use super::campaign::{Campaign, unless_retired};
 use crate::ROLE_STEP_DOWN_TIME;
-use crate::gate::Fences;
+use crate::fences::Fences;
 
 /// This node no longer leads the role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +42,7 @@ impl LeaderGuard {
     /// Returns [`LeadershipLost`] if the term [ends](Self::lost) first. Writes are not rolled back.
     pub async fn confirm(&self) -> Result<(), LeadershipLost> {
         match unless_retired(self.campaign.store(), self.fences.next()).await {
-            Some(Ok(())) => Ok(()),
+            Some(Ok(_)) => Ok(()),
             Some(Err(_)) | None => Err(LeadershipLost),
         }
     }

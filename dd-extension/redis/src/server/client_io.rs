@@ -85,13 +85,16 @@ pub(super) async fn write(
     if let Some(monitor) = &session.monitor {
         monitor.drain(reply);
     }
-    if let Some(gate) = &session.gate
-        && !reply.bytes().is_empty()
+    if let Some(gate) = &mut session.gate
+        && (!reply.bytes().is_empty() || session.unfenced.is_full())
         && holds!("replies-wait-for-a-fence")
     {
         let held = &session.client.buffers.replies;
         held.store(reply.bytes().len(), Ordering::Relaxed);
-        gate.fence().await?;
+        match take(&mut session.unfenced).version_in(reply) {
+            Some(version) => gate.fence_reads(version).await?,
+            None => gate.fence().await?,
+        }
     }
     send(stream, reply, session).await
 }

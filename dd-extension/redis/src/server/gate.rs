@@ -14,7 +14,7 @@ use crate::state::session::Session;
 use crate::state::stalls::read_ahead;
 
 /// Returns `true` if the next buffered command has to wait for a fence: because the last one is too
-/// old, or because its reply must not be held together with the replies in `reply`.
+/// old, the connection's batch of writes is full, or its reply must not be held together with the replies in `reply`.
 pub(super) fn needs_fence(session: &Session, requests: &mut Requests, reply: &Reply) -> bool {
     let Some(gate) = &session.gate else {
         return false;
@@ -48,7 +48,8 @@ pub(super) async fn wait_for_admission(
 
 /// Returns `true` if `gate` lets `argv` run now.
 fn admits(gate: &Gate, session: &Session, argv: &[&[u8]]) -> bool {
-    gate.admits_writes() || gate.is_open() && !session.creates_events(argv)
+    gate.admits_writes() && !session.unfenced.is_full()
+        || gate.is_open() && !session.creates_events(argv)
 }
 
 /// Runs `connection` until it ends, or until the term of its `gate` does.

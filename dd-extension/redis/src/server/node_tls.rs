@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::SystemTime;
 
 use dd_identity::{Identity, PeerName, tls};
-use dd_primary::{Authenticating, Authenticator, Upstream};
+use dd_primary::{Authenticating, Authenticator, Distrust, Upstream};
 use dd_store::NodeId;
 use parking_lot::Mutex;
 use rustls::CommonState;
@@ -95,7 +95,7 @@ impl Authenticator for NodeTls {
         &'a self,
         stream: Box<dyn Upstream>,
         node: &'a NodeId,
-    ) -> Authenticating<'a, Box<dyn Upstream>> {
+    ) -> Authenticating<'a, (Box<dyn Upstream>, Distrust)> {
         Box::pin(async move {
             let (connector, identities) =
                 self.current(|it| (it.connector.clone(), it.identities.clone()))?;
@@ -105,7 +105,8 @@ impl Authenticator for NodeTls {
                 .connect(name.map_err(io::Error::other)?, KeptOpen(stream))
                 .await?;
             let (_, distrust) = self.peer(stream.get_ref().1, identities)?;
-            Ok(Trusted::boxed(stream, distrust))
+            // The forwarder still has to read the last replies, which may hold a popped job.
+            Ok((Trusted::boxed(stream, Box::pin(pending())), distrust))
         })
     }
 
@@ -123,8 +124,6 @@ impl Authenticator for NodeTls {
         self.0.lock().identities.borrow().valid_until() <= SystemTime::now()
     }
 }
-
-type Distrust = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A TLS stream whose reads fail once we no longer trust its peer. Every connection keeps reading.
 struct Trusted<S> {

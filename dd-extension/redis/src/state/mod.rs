@@ -22,4 +22,5 @@ pub(crate) mod slow_log;
 pub(crate) mod stalls;
 pub(crate) mod stats;
 pub(crate) mod uncoordinated;
+pub(crate) mod unfenced;
 pub(crate) mod wait_queue;

@@ -4,7 +4,7 @@
 //! sends them once it has run. A command that is run again therefore appears once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use dd_gossip::Database;
@@ -36,6 +36,7 @@ struct Feed {
     client: Arc<Client>,
     /// Encoded replies.
     queued: Mutex<Vec<u8>>,
+    is_dropped: AtomicBool,
 }
 
 /// A client's registration, which ends when this is dropped.
@@ -48,8 +49,11 @@ impl Monitors {
     }
 
     pub(crate) fn add(self: &Arc<Self>, client: &Arc<Client>) -> Monitor {
-        let (client, queued) = (Arc::clone(client), Mutex::default());
-        let feed = Arc::new(Feed { client, queued });
+        let feed = Arc::new(Feed {
+            client: Arc::clone(client),
+            queued: Mutex::default(),
+            is_dropped: AtomicBool::new(false),
+        });
         self.all.lock().push(Arc::clone(&feed));
         self.count.fetch_add(1, Ordering::Relaxed);
         Monitor(Arc::clone(self), feed)
@@ -59,6 +63,10 @@ impl Monitors {
         for feed in self.all.lock().iter() {
             let (mut queued, buffers) = (feed.queued.lock(), &feed.client.buffers);
             if queued.len() + lines.len() > MAX_QUEUED {
+                if !feed.is_dropped.swap(true, Ordering::Relaxed) {
+                    let client = feed.client.address();
+                    log!(target: "connection", warn, %client, "disconnected a MONITOR client that did not read fast enough");
+                }
                 buffers.evict();
                 continue;
             }

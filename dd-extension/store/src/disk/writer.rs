@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crdt_core::holds;
 use dd_gossip::{
     DiskError, DiskLog, DiskSnapshot, Member, PersistedState, Replica, SnapshotSource, Storage,
+    Time,
 };
 use tokio::sync::oneshot;
 
@@ -38,6 +39,10 @@ const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// a heap per thread would keep several megabytes.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Minimum interval at which the commits for quorums list the set-aside files and ask for the free
+/// space. Other commits always do.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// State of the writer thread: the running store and its files.
 pub(crate) struct DiskWriter {
     pub(crate) store: Arc<Inner>,
@@ -46,6 +51,8 @@ pub(crate) struct DiskWriter {
     pub(crate) notes: LatestNotes,
     pub(crate) log: DiskLog<Box<dyn Storage>>,
     pub(crate) durability: Durability,
+    /// When the writer last listed the set-aside files and asked for the free space.
+    pub(crate) surveyed_at: Option<Time>,
 }
 
 /// When the next commit is due: after the regular interval, or with backoff after a failure.
@@ -199,6 +206,9 @@ impl DiskWriter {
             true => u64::MAX,
             false => attempt.number,
         };
+        if !attempt.is_only_for_quorum || schedule.is_failing {
+            self.surveyed_at = None;
+        }
         self.disk.record_progress();
         let result = self.commit(votes, schedule.interval, shrink).await;
         self.disk.record_idle();
@@ -290,14 +300,19 @@ impl DiskWriter {
         if caught_up && committed.is_ok() {
             self.log.note_current(interval);
         }
-        let tracked = track_aside_files(&self.store, &self.disk);
-        let tracked = tracked.map_err(DiskError::of("recording a set-aside file"));
-        let result = committed.and(saved).and(tracked);
-        // The driver takes this lock too, so ask the file system first: it may hang.
-        let free = free_bytes(self.folder.path());
+        let mut result = committed.and(saved);
+        let now = self.store.now();
+        let is_recent = |at| now.since(at) < SURVEY_INTERVAL;
+        if result.is_err() || !self.surveyed_at.is_some_and(is_recent) {
+            self.surveyed_at = Some(now);
+            let tracked = track_aside_files(&self.store, &self.disk);
+            result = result.and(tracked.map_err(DiskError::of("recording a set-aside file")));
+            // The driver takes the status lock too, so ask the file system first: it may hang.
+            let free = free_bytes(self.folder.path());
+            self.disk.status.lock().free = free;
+        }
         let mut status = self.disk.status.lock();
         status.bytes = self.log.size();
-        status.free = free;
         status.error = result.as_ref().err().map(ToString::to_string);
         if result.is_ok() {
             status.written = Some(SystemTime::now());
@@ -370,7 +385,10 @@ impl DiskWriter {
             if !wrote_snapshot {
                 disk.commit_times.lock().record(now.since(began), now);
             }
-            self.store.replica.blocking_write().handle_kept(now, kept);
+            let mut replica = self.store.replica.blocking_write();
+            replica.handle_kept(now, kept);
+            disk.set_awaited_by_quorum(replica.awaits_disk());
+            drop(replica);
             self.store.driver.wake();
             self.store.progress.notify_waiters();
         }

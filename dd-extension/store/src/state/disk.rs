@@ -1,5 +1,6 @@
 //! The state that store handles share with the disk writer thread: commit requests and status.
 
+use std::mem::{replace, take};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -127,6 +128,8 @@ pub(crate) struct Disk {
 struct Requests {
     /// A caller is waiting for an immediate commit.
     now: bool,
+    /// A quorum is waiting for events that are not on disk yet.
+    for_quorum: bool,
     stop: bool,
     /// The store stopped after closing its connections.
     is_clean: bool,
@@ -135,10 +138,15 @@ struct Requests {
 }
 
 impl Requests {
+    fn is_due(&self) -> bool {
+        self.now || self.for_quorum || self.stop
+    }
+
     fn begin_attempt(&mut self) -> Attempt {
-        self.now = false;
+        let is_only_for_quorum = take(&mut self.for_quorum) & !take(&mut self.now);
         self.attempt += 1;
         Attempt {
+            is_only_for_quorum,
             number: self.attempt,
             is_last: self.stop,
             is_clean: self.is_clean,
@@ -150,6 +158,7 @@ impl Requests {
 pub(crate) struct Attempt {
     pub(crate) number: u64,
     pub(crate) is_last: bool,
+    pub(crate) is_only_for_quorum: bool,
     /// The connections are closed, so no further writes will be acknowledged.
     pub(crate) is_clean: bool,
 }
@@ -228,7 +237,7 @@ impl Disk {
     /// Blocks until a commit or stop is requested, or `max_wait` elapses, then starts an attempt.
     pub(crate) fn wait(&self, max_wait: Duration) -> Attempt {
         let mut requests = self.requests.lock();
-        if !requests.now && !requests.stop {
+        if !requests.is_due() {
             self.wakeup.wait_for(&mut requests, max_wait);
         }
         requests.begin_attempt()
@@ -237,8 +246,12 @@ impl Disk {
     /// Like [`wait`](Self::wait), for a writer that runs as a task.
     pub(crate) async fn wait_async(&self, max_wait: Duration) -> Attempt {
         // A timeout means that the periodic commit is due.
-        let woken = timeout(max_wait, self.task_wakeup.notified());
-        woken.await.unwrap_or_default();
+        let requested = async {
+            while !self.requests.lock().is_due() {
+                self.task_wakeup.notified().await;
+            }
+        };
+        timeout(max_wait, requested).await.unwrap_or_default();
         self.requests.lock().begin_attempt()
     }
 
@@ -251,7 +264,7 @@ impl Disk {
     /// waiting or `is_due` is set.
     pub(crate) fn poll(&self, is_due: bool) -> Option<InterimCommit> {
         let mut requests = self.requests.lock();
-        let is_awaited = std::mem::take(&mut requests.now);
+        let is_awaited = take(&mut requests.now) | take(&mut requests.for_quorum);
         if !is_awaited && !is_due {
             return None;
         }
@@ -287,6 +300,16 @@ impl Disk {
     pub(crate) fn request_commit(&self) {
         if self.status.lock().error.is_none() {
             self.requests.lock().now = true;
+            self.wake_writer();
+        }
+    }
+
+    /// Records whether a quorum is waiting for a commit. The writer withdraws the request if its last
+    /// commit has turned out to be enough, which saves an empty one.
+    pub(crate) fn set_awaited_by_quorum(&self, is_awaited: bool) {
+        let is_awaited = is_awaited && self.status.lock().error.is_none();
+        let was_awaited = replace(&mut self.requests.lock().for_quorum, is_awaited);
+        if is_awaited && !was_awaited {
             self.wake_writer();
         }
     }

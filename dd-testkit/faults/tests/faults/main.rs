@@ -15,6 +15,7 @@ mod mode_changes;
 mod operators;
 mod pods;
 mod primary;
+mod primary_fences;
 mod primary_links;
 mod primary_outages;
 mod registry;

@@ -13,7 +13,7 @@ use crate::primary::{admitted, ask, has_problem, next, try_ask, with_primary};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
-fn with_fsync(size: usize) -> Scenario {
+pub(crate) fn with_fsync(size: usize) -> Scenario {
     Scenario::new(size).configure(|it| it.durability = Durability::Acknowledged)
 }
 
@@ -138,6 +138,10 @@ fn a_primary_keeps_its_term_while_a_large_write_is_on_its_way() {
         cluster.throttle(0, 2, 100_000);
         let (mut client, began) = (admitted(cluster, 0).await, Instant::now());
         client.send("RENAME jobs old").await.unwrap();
+        cluster.wait(14).await;
+        for node in 0..3 {
+            assert_eq!(port_of(cluster, node).await.unavailability(), None);
+        }
         assert_eq!(client.read().await.unwrap().text(), "OK");
         assert!(began.elapsed() > Duration::from_secs(15));
         assert_eq!(cluster.primary_of(1), Some((0, 1)));

@@ -1,0 +1,332 @@
+//! What the replies of the primary port wait for, and what they need not wait for. Node 0 is the first
+//! primary.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dd_fault_test::{Connection, Script, Value};
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::numbered;
+use crate::primary::{admitted, ask, next, try_ask, with_primary};
+use crate::primary_outages::with_fsync;
+
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+const FSYNC: Duration = Duration::from_millis(30);
+
+/// Gives all links the [`ROUND_TRIP`], and all disks the [`FSYNC`].
+async fn slow_down(cluster: &Script, size: usize) {
+    for node in 0..size {
+        cluster.set_commit_time(node, FSYNC);
+        (0..node).for_each(|other| cluster.delay(node, other, ROUND_TRIP / 2));
+    }
+    cluster.wait(1).await;
+}
+
+/// Returns the median time that `command` takes, with pauses in between.
+async fn median_time(client: &mut Connection, command: &str) -> Duration {
+    let mut times = Vec::new();
+    for pause in 0..21 {
+        sleep(Duration::from_millis(3 + pause)).await;
+        let began = Instant::now();
+        try_ask(client, command).await.expect("the primary replies");
+        times.push(began.elapsed());
+    }
+    times.sort_unstable();
+    times[times.len() / 2]
+}
+
+#[test]
+fn a_write_takes_two_round_trips_and_one_fsync_even_with_a_slow_disk_or_a_member_down() {
+    let faults: [(fn(&Script), u32); 3] = [
+        (|_| (), 2),
+        (|it| it.crash(2), 2),
+        (|it| it.hang_disk(1), 3),
+    ];
+    for (fault, round_trips) in faults {
+        with_primary(with_fsync(3), async |cluster| {
+            slow_down(cluster, 3).await;
+            fault(cluster);
+            let mut client = admitted(cluster, 0).await;
+            let time = median_time(&mut client, &format!("SET key {}", "x".repeat(1000))).await;
+            let limit = round_trips * ROUND_TRIP + FSYNC + ROUND_TRIP * 9 / 10;
+            assert!(time >= 2 * ROUND_TRIP + FSYNC && time < limit, "{time:?}");
+            cluster.repair_disk(1).await;
+        });
+    }
+}
+
+#[test]
+fn a_read_beside_writers_takes_under_two_round_trips() {
+    for size in [3, 5] {
+        with_primary(with_fsync(size), async |cluster| {
+            slow_down(cluster, size).await;
+            let (cluster, is_done) = (&*cluster, Cell::new(false));
+            ask(cluster, 0, "SET other value").await;
+            let write = async |node| {
+                let mut client = admitted(cluster, node).await;
+                while !is_done.get() {
+                    try_ask(&mut client, "INCR id").await.unwrap();
+                }
+            };
+            let read = async {
+                let time = median_time(&mut admitted(cluster, 0).await, "GET other").await;
+                is_done.set(true);
+                time
+            };
+            let (_, time) = tokio::join!(biased; join_all((0..size).map(write)), read);
+            assert!(time >= ROUND_TRIP && time < 2 * ROUND_TRIP, "{time:?}");
+        });
+    }
+}
+
+#[test]
+fn stalled_disks_stop_writes_but_not_the_reads_of_other_keys() {
+    with_primary(with_fsync(3), async |cluster| {
+        ask(cluster, 0, "SET other value").await;
+        (0..3).for_each(|node| cluster.hang_disk(node));
+        let mut writers = Vec::new();
+        for _ in 0..20 {
+            writers.push(cluster.connect_to_primary_port(0));
+            writers.last_mut().unwrap().send("INCR id").await.unwrap();
+            sleep(Duration::from_millis(60)).await;
+        }
+        assert_eq!(cluster.call(0, "GET id").await.item(), 2);
+        let began = Instant::now();
+        assert_eq!(ask(cluster, 1, "GET other").await.text(), "value");
+        assert!(began.elapsed() < Duration::from_millis(100));
+        join_all((0..3).map(|node| cluster.repair_disk(node))).await;
+        for mut writer in writers {
+            next(&mut writer).await.unwrap();
+        }
+        assert_eq!(cluster.call(0, "GET id").await.item(), 20);
+    });
+}
+
+#[test]
+fn writes_are_served_over_long_links_to_slow_disks_beside_a_stream_of_messages() {
+    with_primary(with_fsync(3), async |cluster| {
+        for node in 0..3 {
+            cluster.set_commit_time(node, Duration::from_millis(500));
+            (0..node).for_each(|other| cluster.delay(node, other, Duration::from_millis(70)));
+        }
+        let mut subscriber = admitted(cluster, 0).await;
+        try_ask(&mut subscriber, "SUBSCRIBE news").await.unwrap();
+        let publish = async {
+            loop {
+                cluster.call(0, "SET page new\nPUBLISH news hello").await;
+                sleep(Duration::from_millis(50)).await;
+            }
+        };
+        let mut client = admitted(cluster, 0).await;
+        tokio::select! {
+            biased;
+            never = publish => never,
+            time = median_time(&mut client, "INCR id") => assert!(time < Duration::from_secs(3)),
+        }
+    });
+}
+
+#[test]
+fn a_pipeline_that_is_read_ahead_leaves_only_one_batch_of_late_writes() {
+    for prefix in ["", "CLIENT REPLY OFF\n"] {
+        with_primary(with_fsync(3), async |cluster| {
+            slow_down(cluster, 3).await;
+            let mut client = admitted(cluster, 0).await;
+            sleep(ROUND_TRIP).await;
+            let push = format!("RPUSH jobs {{}}{}", "x".repeat(1000));
+            let pipeline = format!("{prefix}{}", numbered(60, &push));
+            client.send(&pipeline).await.unwrap();
+            // The answers that admit the pipeline are on their way.
+            sleep(ROUND_TRIP * 8 / 10).await;
+            (0..3).for_each(|node| cluster.hang_disk(node));
+            cluster.wait(1).await;
+            assert_eq!(cluster.call(0, "LLEN jobs").await.item(), 16, "{prefix}");
+            join_all((0..3).map(|node| cluster.repair_disk(node))).await;
+            cluster.wait(1).await;
+            assert_eq!(cluster.call(0, "LLEN jobs").await.item(), 60);
+        });
+    }
+}
+
+#[test]
+fn the_check_of_one_connection_gives_no_slack_to_the_write_of_another() {
+    with_primary(with_fsync(3), async |cluster| {
+        let mut writer = admitted(cluster, 0).await;
+        cluster.wait(1).await;
+        admitted(cluster, 0).await;
+        cluster.isolate(&[0]);
+        sleep(Duration::from_millis(1)).await;
+        writer.send("INCR late").await.unwrap();
+        cluster.wait(1).await;
+        assert_eq!(cluster.call(0, "GET late").await, Value::Null);
+    });
+}
+
+const KEYS: &str = "SET s 10\nEXPIRE s 1000\nPFADD p a\nSADD set a\nHSET h f 1\nRPUSH l 1 2\nSET w1 5\n\
+    ZADD z 1 a\nXADD x 1 f 1\nXGROUP CREATE x g 0\nXREADGROUP GROUP g c STREAMS x >";
+/// Changes every key of [`KEYS`].
+const WRITES: &str = "SET s 7 EX 5\nPFADD p b\nSADD set b\nSREM set a\nHSET h f 22 g 3\nLPUSH l 3\nSET w1 -5\n\
+    ZADD z 0 b 2 a\nXADD x 2 f 2\nXREADGROUP GROUP g d STREAMS x >";
+const NAMES: [&str; 8] = ["s", "p", "set", "h", "l", "w1", "z", "x"];
+/// A call of each command that reads keys. Those that take several name a missing one first.
+const READS: &str = "GET s, MGET none s, STRLEN s, GETRANGE s 0 -1, SUBSTR s 0 -1, GETBIT s 2, \
+    BITCOUNT s, BITPOS s 1, BITFIELD_RO s GET u8 0, PFCOUNT none p, EXISTS none s, TOUCH s, TYPE s, \
+    TTL s, PTTL s, EXPIRETIME s, PEXPIRETIME s, KEYS *, SCAN 0, DBSIZE, RANDOMKEY, SORT_RO l BY w*, \
+    DUMP s, OBJECT ENCODING s, OBJECT REFCOUNT s, OBJECT IDLETIME s, OBJECT FREQ s, MEMORY USAGE s, \
+    SMEMBERS set, SISMEMBER set a, SMISMEMBER set a, SCARD set, SSCAN set 0, SRANDMEMBER set, \
+    SINTER set set, SUNION none set, SDIFF set none, SINTERCARD 1 set, HGET h f, HMGET h f, HGETALL h, \
+    HEXISTS h f, HLEN h, HKEYS h, HVALS h, HSTRLEN h f, HSCAN h 0, HRANDFIELD h, LLEN l, LRANGE l 0 -1, \
+    LINDEX l 0, LPOS l 1, ZSCORE z a, ZMSCORE z a, ZCARD z, ZCOUNT z 0 9, ZLEXCOUNT z - +, \
+    ZRANGE z 0 -1, ZREVRANGE z 0 -1, ZRANGEBYSCORE z 0 9, ZREVRANGEBYSCORE z 9 0, ZRANGEBYLEX z - +, \
+    ZREVRANGEBYLEX z + -, ZRANK z a, ZREVRANK z a, ZRANDMEMBER z, ZUNION 2 none z, ZINTER 1 z, \
+    ZDIFF 2 z none, ZINTERCARD 1 z, ZSCAN z 0, XLEN x, XRANGE x - +, XREVRANGE x + -, \
+    XREAD STREAMS x 0, XPENDING x g, XINFO STREAM x, XINFO GROUPS x, XINFO CONSUMERS x g, \
+    EVAL_RO return(redis.call('get','s')) 0, EVALSHA_RO 0 0, FCALL_RO f 0";
+
+/// Stalls all disks, runs `change` on the ordinary port of the primary, and sends each of the `reads` on
+/// a connection of its own. Returns those that are answered before a disk has the change.
+async fn early_reads<'a>(cluster: &Script, change: &str, reads: &[&'a str]) -> Vec<&'a str> {
+    let mut clients = Vec::new();
+    for _ in reads {
+        clients.push(admitted(cluster, 0).await);
+    }
+    (0..3).for_each(|node| cluster.hang_disk(node));
+    cluster.call(0, change).await;
+    sleep(Duration::from_millis(10)).await;
+    let asks = clients.iter_mut().zip(reads).map(async |(client, read)| {
+        let reply = timeout(Duration::from_millis(500), try_ask(client, read)).await;
+        reply.is_ok().then_some(*read)
+    });
+    let early = join_all(asks).await.into_iter().flatten().collect();
+    join_all((0..3).map(|node| cluster.repair_disk(node))).await;
+    early
+}
+
+#[test]
+fn no_read_shows_a_change_before_a_majority_has_stored_it() {
+    let for_each = |command: &str| NAMES.map(|key| command.replace("{}", key)).join("\n");
+    let reads: Vec<_> = READS.split(", ").collect();
+    for change in [
+        WRITES.to_owned(),
+        for_each("DEL {}"),
+        for_each("PEXPIRE {} 1"),
+        for_each("RENAME {} {}:old"),
+        for_each("MOVE {} 1"),
+        for_each("EVAL redis.call('del','{}') 0"),
+        format!("MULTI\n{}\nEXEC", for_each("UNLINK {}")),
+        "FLUSHDB".to_owned(),
+        "FLUSHALL".to_owned(),
+    ] {
+        with_primary(with_fsync(3), async |cluster| {
+            ask(cluster, 0, KEYS).await;
+            let early = early_reads(cluster, &change, &reads).await;
+            assert_eq!(early, [""; 0], "after {change}");
+        });
+    }
+}
+
+#[test]
+fn only_the_reads_of_named_keys_overtake_other_writes() {
+    with_primary(with_fsync(3), async |cluster| {
+        ask(cluster, 0, KEYS).await;
+        let reads: Vec<_> = READS.split(", ").collect();
+        let name = |read: &str| read.split(' ').next().unwrap().to_lowercase();
+        let tested: BTreeSet<_> = reads.iter().copied().map(name).collect();
+        let all = ask(cluster, 0, "ACL CAT read").await;
+        assert!(all.array().len() > 70);
+        for command in all.array() {
+            assert!(
+                tested.contains(&name(&command.text().replace('|', " "))),
+                "{command:?}"
+            );
+        }
+
+        let early = early_reads(cluster, "SET w1 0", &reads).await;
+        let held = reads
+            .iter()
+            .filter(|it| !early.contains(it))
+            .map(|it| name(it));
+        let expected = "dbsize eval_ro evalsha_ro fcall_ro keys memory object randomkey scan sort_ro \
+                        touch xread";
+        assert_eq!(
+            Vec::from_iter(BTreeSet::from_iter(held)).join(" "),
+            expected
+        );
+    });
+}
+
+#[test]
+fn a_reply_waits_for_all_that_it_contains_and_for_the_earlier_writes_of_its_connection() {
+    let long = "n".repeat(2000);
+    let (set_long, get_long) = (format!("SET {long} 1"), format!("GET {long}"));
+    for (change, read) in [
+        ("SET key 1", "GET other\nGET key\nPING"),
+        ("SET key 1", "MULTI\nGET key\nEXEC"),
+        ("SELECT 1\nSET key 1", "SELECT 1\nGET key\nSELECT 0"),
+        (&set_long, &get_long),
+    ] {
+        with_primary(with_fsync(3), async |cluster| {
+            assert_eq!(early_reads(cluster, change, &[read]).await, [""; 0]);
+        });
+    }
+    with_primary(with_fsync(3), async |cluster| {
+        ask(cluster, 0, "RPUSH jobs job").await;
+        let [mut quiet, mut worker, mut subscriber] = [
+            admitted(cluster, 0).await,
+            admitted(cluster, 0).await,
+            admitted(cluster, 0).await,
+        ];
+        try_ask(&mut subscriber, "SUBSCRIBE news").await.unwrap();
+        (0..3).for_each(|node| cluster.hang_disk(node));
+        try_ask(&mut worker, "BRPOP jobs 0").await.unwrap();
+        worker.send("PING").await.unwrap();
+        quiet
+            .send("CLIENT REPLY SKIP\nSET key 1\nPING")
+            .await
+            .unwrap();
+        subscriber.send("PING").await.unwrap();
+        assert_eq!(next(&mut subscriber).await.unwrap().array().len(), 2);
+        cluster.call(0, "PUBLISH news hello").await;
+        for client in [&mut quiet, &mut worker, &mut subscriber] {
+            let early = timeout(Duration::from_millis(500), client.read()).await;
+            assert!(early.is_err(), "{early:?}");
+        }
+        join_all((0..3).map(|node| cluster.repair_disk(node))).await;
+    });
+}
+
+mod slow {
+    use super::*;
+
+    /// The workload checks the guarantees. Each fault finds writes that a witness has only in memory.
+    #[test]
+    fn the_guarantees_hold_while_witnesses_crash_lose_their_disks_join_and_leave() {
+        for offset in 0..4 {
+            with_primary(with_fsync(3), async |cluster| {
+                cluster.start_workload("primary");
+                let faults: [fn(&mut Script); 2] = [|it| it.crash(1), |it| it.wipe(1)];
+                for fault in faults {
+                    (0..3).for_each(|node| cluster.set_commit_time(node, 3 * FSYNC));
+                    let (primary, _) = cluster.primary_of(2).unwrap();
+                    sleep(Duration::from_millis(2000 + 37 * offset)).await;
+                    fault(cluster);
+                    cluster.isolate(&[primary]);
+                    cluster.start(1);
+                    cluster.wait(15).await;
+                    cluster.heal();
+                    cluster.settle().await;
+                }
+                cluster.start(3);
+                cluster.settle().await;
+                (0..4).for_each(|node| cluster.set_commit_time(node, 3 * FSYNC));
+                let (primary, _) = cluster.primary_of(2).unwrap();
+                cluster.leave(3).await;
+                cluster.isolate(&[primary]);
+                cluster.wait(15).await;
+            });
+        }
+    }
+}
