@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use crdt_core::{Causal, Crdt, Delta, LwwRegister, MvRegister, OrMap, OrSet, PnCounter, ReplicaId};
+use crdt_core::{Causal, Crdt, LwwRegister, MvRegister, OrMap, OrSet, PnCounter, ReplicaId};
 
 use crate::subject::{Counter, Element, Map, Register, Set};
 
@@ -27,10 +27,6 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
         new(replica)
     }
 
-    fn fork(&self, replica: u64) -> Self {
-        fork(self, replica)
-    }
-
     fn insert_all(&mut self, elements: impl Iterator<Item = E>) {
         let insert = |set: &mut crdt_core::OrSetEdit<'_, E>| {
             for element in elements {
@@ -51,10 +47,6 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
         self.0.view().contains(element)
     }
 
-    fn count(&self) -> usize {
-        self.0.view().iter().map(black_box).count()
-    }
-
     fn merge(&mut self, other: Self) {
         self.0.merge(&other.0).expect("the replica ids differ");
     }
@@ -65,21 +57,6 @@ impl<E: Element> Set<E> for Ours<OrSet<E>> {
 
     fn decode(bytes: &[u8]) -> Self {
         Self(Causal::load(bytes, ReplicaId::new(9, 1)).expect("the bytes are valid"))
-    }
-
-    type Delta = Delta<OrSet<E>>;
-
-    fn insert_with_delta(&mut self, elements: impl Iterator<Item = E>) -> Self::Delta {
-        let before = self.0.context().clone();
-        self.insert_all(elements);
-        let delta = self.0.delta_since(&before);
-        delta.expect("nothing was removed")
-    }
-
-    fn merge_delta(&mut self, delta: Self::Delta) {
-        self.0
-            .apply(&delta)
-            .expect("the receiver has all earlier events");
     }
 }
 
@@ -101,10 +78,6 @@ impl Counter for Ours<PnCounter> {
 
     fn merge(&mut self, other: Self) {
         self.0.merge(&other.0).expect("the replica ids differ");
-    }
-
-    fn value(&self) -> u64 {
-        u64::try_from(self.0.view().value()).expect("the counter is never decremented")
     }
 }
 

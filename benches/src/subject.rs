@@ -9,27 +9,13 @@ use crate::spread;
 
 /// An element type with deterministic test values.
 pub trait Element: crdt_core::Element + Copy + Debug + Eq + Hash {
-    /// The type's name, for table titles.
-    const NAME: &'static str;
     /// Returns the `n`-th test value.
     fn nth(n: usize) -> Self;
 }
 
 impl Element for u64 {
-    const NAME: &'static str = "u64";
-
     fn nth(n: usize) -> Self {
         spread(n as u64)
-    }
-}
-
-impl Element for [u8; 16] {
-    const NAME: &'static str = "[u8; 16]";
-
-    /// Returns 16 hexadecimal digits.
-    fn nth(n: usize) -> Self {
-        let text = format!("{:016x}", spread(n as u64));
-        text.as_bytes().try_into().expect("16 digits")
     }
 }
 
@@ -37,29 +23,18 @@ impl Element for [u8; 16] {
 pub trait Set<E: Element>: Sized {
     /// Creates an empty set.
     fn new(replica: u64) -> Self;
-    /// Creates a copy with the id `replica`.
-    fn fork(&self, replica: u64) -> Self;
     /// Inserts `elements`, in a single transaction if the library supports them.
     fn insert_all(&mut self, elements: impl Iterator<Item = E>);
     /// Removes `element`.
     fn remove(&mut self, element: &E);
     /// Returns `true` if the set contains `element`.
     fn contains(&self, element: &E) -> bool;
-    /// Counts the elements by iterating over them.
-    fn count(&self) -> usize;
     /// Merges `other` into `self`.
     fn merge(&mut self, other: Self);
     /// Encodes the whole set.
     fn encode(&self) -> Vec<u8>;
     /// Decodes the output of `encode`.
     fn decode(bytes: &[u8]) -> Self;
-    /// The library's smallest message for updating a replica that is missing only the latest
-    /// insertions.
-    type Delta: Clone;
-    /// Inserts `elements` and returns the message that replicates them.
-    fn insert_with_delta(&mut self, elements: impl Iterator<Item = E>) -> Self::Delta;
-    /// Applies a message from `insert_with_delta`.
-    fn merge_delta(&mut self, delta: Self::Delta);
 }
 
 /// Creates a set with the test values whose indexes are in `range`.
@@ -79,8 +54,6 @@ pub trait Counter: Sized {
     fn increment(&mut self, times: u64);
     /// Merges `other` into `self`.
     fn merge(&mut self, other: Self);
-    /// Returns the current value.
-    fn value(&self) -> u64;
 }
 
 /// Returns two counters with contributions from `replicas` replicas. Each replica has incremented

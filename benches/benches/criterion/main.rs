@@ -5,8 +5,6 @@
 
 #[cfg(feature = "libraries")]
 mod hot_keys;
-#[cfg(feature = "libraries")]
-mod libraries;
 mod quic;
 mod replication;
 mod store;
@@ -22,7 +20,5 @@ fn main() {
     hot_keys::bench(&mut criterion);
     replication::bench(&mut criterion);
     quic::bench(&mut criterion);
-    #[cfg(feature = "libraries")]
-    libraries::bench(&mut criterion);
     criterion.final_summary();
 }

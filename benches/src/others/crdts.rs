@@ -13,80 +13,47 @@ pub struct CrdtsSet<E: Element> {
     actor: u64,
 }
 
-macro_rules! subject {
-    ($element:ty) => {
-        impl Set<$element> for CrdtsSet<$element> {
-            fn new(replica: u64) -> Self {
-                Self {
-                    set: Orswot::new(),
-                    actor: replica,
-                }
-            }
-
-            fn fork(&self, replica: u64) -> Self {
-                Self {
-                    set: self.set.clone(),
-                    actor: replica,
-                }
-            }
-
-            fn insert_all(&mut self, elements: impl Iterator<Item = $element>) {
-                for element in elements {
-                    let context = self.set.read_ctx().derive_add_ctx(self.actor);
-                    let op = self.set.add(element, context);
-                    self.set.apply(op);
-                }
-            }
-
-            fn remove(&mut self, element: &$element) {
-                let context = self.set.contains(element).derive_rm_ctx();
-                let op = self.set.rm(*element, context);
-                self.set.apply(op);
-            }
-
-            fn contains(&self, element: &$element) -> bool {
-                self.set.contains(element).val
-            }
-
-            fn count(&self) -> usize {
-                self.set.iter().map(|read| black_box(*read.val)).count()
-            }
-
-            fn merge(&mut self, other: Self) {
-                self.set.merge(other.set);
-            }
-
-            fn encode(&self) -> Vec<u8> {
-                postcard::to_allocvec(&self.set).expect("the elements are serializable")
-            }
-
-            fn decode(bytes: &[u8]) -> Self {
-                Self {
-                    set: postcard::from_bytes(bytes).expect("the bytes are valid"),
-                    actor: 9,
-                }
-            }
-
-            /// `crdts` has no deltas, so the whole state is sent.
-            type Delta = Orswot<$element, u64>;
-
-            fn insert_with_delta(
-                &mut self,
-                elements: impl Iterator<Item = $element>,
-            ) -> Self::Delta {
-                self.insert_all(elements);
-                self.set.clone()
-            }
-
-            fn merge_delta(&mut self, delta: Self::Delta) {
-                self.set.merge(delta);
-            }
+impl Set<u64> for CrdtsSet<u64> {
+    fn new(replica: u64) -> Self {
+        Self {
+            set: Orswot::new(),
+            actor: replica,
         }
-    };
-}
+    }
 
-subject!(u64);
-subject!([u8; 16]);
+    fn insert_all(&mut self, elements: impl Iterator<Item = u64>) {
+        for element in elements {
+            let context = self.set.read_ctx().derive_add_ctx(self.actor);
+            let op = self.set.add(element, context);
+            self.set.apply(op);
+        }
+    }
+
+    fn remove(&mut self, element: &u64) {
+        let context = self.set.contains(element).derive_rm_ctx();
+        let op = self.set.rm(*element, context);
+        self.set.apply(op);
+    }
+
+    fn contains(&self, element: &u64) -> bool {
+        self.set.contains(element).val
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.set.merge(other.set);
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        postcard::to_allocvec(&self.set).expect("the elements are serializable")
+    }
+
+    fn decode(bytes: &[u8]) -> Self {
+        Self {
+            set: postcard::from_bytes(bytes).expect("the bytes are valid"),
+            actor: 9,
+        }
+    }
+}
 
 /// A `GCounter` and the actor that increments it.
 #[derive(Debug)]
@@ -119,10 +86,6 @@ impl Counter for CrdtsCounter {
 
     fn merge(&mut self, other: Self) {
         self.counter.merge(other.counter);
-    }
-
-    fn value(&self) -> u64 {
-        u64::try_from(self.counter.read()).expect("the count fits in a u64")
     }
 }
 

@@ -211,7 +211,7 @@ impl Cursor<'_> {
     }
 
     /// Creates an event that adds `n` to this replica's counter run (its share of the counter). The
-    /// total is clamped to ±[`MAX_TOTAL`](crate::MAX_TOTAL).
+    /// total is clamped to ±[`MAX_TOTAL`].
     pub fn count(&mut self, n: i128) {
         if !self.tx.check(&self.path, None, 0) || self.inherit(n) {
             return;

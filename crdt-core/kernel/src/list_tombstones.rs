@@ -120,23 +120,6 @@ impl DotStore {
         });
     }
 
-    /// Returns the first path that has tombstones, starting at the lower bound `from`.
-    pub fn next_tombstone(&self, from: Bound<&[Name]>) -> Option<Path> {
-        let start = match from {
-            Bound::Included(path) | Bound::Excluded(path) => path,
-            Bound::Unbounded => &[],
-        };
-        let mut next = None;
-        self.each_tombstone(start, None, Which::All, &mut |path, _| {
-            if from == Bound::Excluded(path) {
-                return ControlFlow::Continue(());
-            }
-            next = Some(path.into());
-            ControlFlow::Break(())
-        });
-        next
-    }
-
     /// Calls `visit` for the tombstones that `which` selects, in path order. Starts at the path
     /// `from`, and ends after the top-level key `last`.
     pub(super) fn each_tombstone(

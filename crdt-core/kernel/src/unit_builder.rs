@@ -4,7 +4,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use dd_crdt_causality::{Context, Dot, holds};
-use dd_crdt_encoding::Path;
+use dd_crdt_encoding::{Name, Path};
 use smallvec::SmallVec;
 
 use crate::delta::atomic_group::AtomicGroup;
@@ -14,8 +14,12 @@ use crate::delta::unit::{
 use crate::store::DotStore;
 use crate::tombstone::Tombstone;
 use crate::tree::event::Events;
+use crate::tree::node::NodeRef;
 use crate::tree::packed_tombstone::PackedTombstone;
 use crate::value::Entry;
+
+/// Length of the path of a whole value, which has a key and a type. Only longer paths have many siblings.
+const VALUE_DEPTH: usize = 2;
 
 /// Builds a [`Unit`] for one peer out of complete pieces.
 ///
@@ -30,6 +34,9 @@ pub struct UnitBuilder<'a> {
     /// The dots of the ancestor tombstones that are already in the delta. Without this set, such a
     /// tombstone would be added again for every path below it.
     above: BTreeSet<Dot>,
+    /// The path of the latest piece, and its parent. The tombstones above it are in the delta, so its
+    /// siblings need no search from the root.
+    latest: Option<(Path, NodeRef<'a>)>,
     weight: usize,
 }
 
@@ -43,6 +50,7 @@ impl<'a> UnitBuilder<'a> {
             known_tombstones_too: false,
             unit: Unit::default(),
             above: BTreeSet::new(),
+            latest: None,
             weight: 0,
         }
     }
@@ -88,9 +96,11 @@ impl<'a> UnitBuilder<'a> {
     /// Returns `true` if the peer is missing anything there.
     pub fn piece(&mut self, path: &Path) -> bool {
         let mut above = Vec::new();
-        let mut node = Some(self.store.root().as_ref());
-        for (depth, name) in path.iter().enumerate() {
+        let (skipped, mut parent) = self.start_of_search(path);
+        let mut node = Some(parent);
+        for (depth, name) in path.iter().enumerate().skip(skipped) {
             let Some(here) = node else { break };
+            parent = here;
             if holds!("piece-carries-ancestor-tombstones") && !here.events.is_empty() {
                 let is_new = |tombstone: &PackedTombstone<'_>| {
                     let is_missing =
@@ -126,6 +136,7 @@ impl<'a> UnitBuilder<'a> {
         if !is_missing {
             return false;
         }
+        self.latest = (path.len() > VALUE_DEPTH).then(|| (path.clone(), parent));
         for (depth, node, tombstone) in above {
             // If the event also wrote a value at the ancestor path, include that entry too.
             let at: Path = path[..depth].into();
@@ -154,6 +165,19 @@ impl<'a> UnitBuilder<'a> {
             self.add(path.clone(), adds);
         }
         true
+    }
+
+    /// Returns the node from which to search for `path`, and its depth.
+    fn start_of_search(&self, path: &[Name]) -> (usize, NodeRef<'a>) {
+        let depth = path.len().saturating_sub(1);
+        match &self.latest {
+            Some((latest, parent))
+                if latest.len() == path.len() && latest[..depth] == path[..depth] =>
+            {
+                (depth, *parent)
+            }
+            _ => (0, self.store.root().as_ref()),
+        }
     }
 
     /// Adds an atomic group. The caller is responsible for adding the missing events at the group's

@@ -9,9 +9,9 @@ use crdt_core::{ReplicaId, holds};
 use dd_store::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::forwarding::Beats;
+use crate::beats::Beats;
 use crate::{Closed, QUIET_TIME};
 
 /// How long a fence may take, beyond its round trips, before no more writes or fences start. A primary
@@ -254,19 +254,27 @@ impl Fences {
         while reached(&self.passed, |_| false).await.is_ok() {}
     }
 
-    /// Waits until no fence has passed for `time`, or [`has_ended`](Self::has_ended) has found that.
-    pub(crate) async fn unconfirmed_for(&self, time: Duration) {
-        let mut passed = self.passed.subscribe();
-        while passed.borrow_and_update().is_some() && timeout(time, passed.changed()).await.is_ok()
-        {
-        }
+    /// Returns when a majority last confirmed the term. A fence can pass long after its check, when the
+    /// slowest disk has finished, so this is the earlier of the latest fence and the latest check.
+    fn confirmed_at(&self) -> Option<Instant> {
+        let passed = self.last_passed().ok()?.at?;
+        let checked = self.last_checked().ok().and_then(|it| it.at);
+        Some(checked.map_or(passed, |checked| checked.min(passed)))
     }
 
-    /// Returns whether the term has ended. Ends it if no fence has passed in the `time` before `now`,
-    /// because the task that would notice that may not have been able to run.
+    /// Waits until the term has been unconfirmed for `time`, or has ended.
+    pub(crate) async fn unconfirmed_for(&self, time: Duration) {
+        let began = Instant::now();
+        let deadline = || self.confirmed_at().unwrap_or(began) + time;
+        while Instant::now() < deadline() && timeout_at(deadline(), self.ended()).await.is_err() {}
+    }
+
+    /// Returns whether the term has ended. Ends it if it has been unconfirmed for the `time` before
+    /// `now`, because the task that would notice that may not have been able to run.
     pub(crate) fn has_ended(&self, now: Instant, time: Duration) -> bool {
-        let is_overdue = |it: &mut Passed| it.at.is_some_and(|at| now >= at + time);
-        (self.passed).send_if_modified(|passed| passed.take_if(is_overdue).is_some());
+        if self.confirmed_at().is_some_and(|at| now >= at + time) {
+            self.passed.send_replace(None);
+        }
         self.passed.borrow().is_none()
     }
 }
@@ -279,4 +287,25 @@ async fn reached<T: Copy>(
     let mut state = state.subscribe();
     let state = state.wait_for(|it| it.as_ref().is_none_or(&is_reached));
     state.await.ok().and_then(|it| *it).ok_or(Closed)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_disk_does_not_extend_the_time_since_the_last_check() {
+        let seconds = Duration::from_secs;
+        let fences = Fences::new(ReplicaId::new(1, 1), seconds(6));
+        let (fence, began) = (fences.begin(), Instant::now());
+        fences.end_check(&fences.begin_check());
+        advance(seconds(4)).await;
+        fences.pass(fence, 0, drop);
+        assert!(!fences.has_ended(Instant::now(), seconds(5)));
+        fences.unconfirmed_for(seconds(5)).await;
+        assert_eq!(began.elapsed(), seconds(5));
+        assert!(fences.has_ended(Instant::now(), seconds(5)));
+    }
 }

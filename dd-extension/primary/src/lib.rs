@@ -33,6 +33,7 @@ macro_rules! log {
     };
 }
 
+mod beats;
 mod candidate;
 mod election;
 mod fences;

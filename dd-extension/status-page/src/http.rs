@@ -206,13 +206,13 @@ impl StatusPage {
     ) -> io::Result<Self> {
         let local = listener.local_addr()?;
         let server = Server {
+            encoder: Encoder::new(&store),
             store,
             // Tokens already protect against DNS rebinding, so the `Host` check is unnecessary.
             loopback: is_loopback(local.ip()) && tokens.is_none(),
             paths,
             tokens: tokens.clone(),
             feeds: Arc::new(Semaphore::new(MAX_FEEDS)),
-            encoder: Encoder::default(),
             warned: AtomicBool::new(false),
         };
         let task = tokio::spawn(accept(listener, Arc::new(server))).abort_handle();

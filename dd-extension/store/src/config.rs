@@ -67,7 +67,7 @@ pub struct StoreConfig {
     /// Intervals for pushes, anti-entropy and retries.
     pub timing: Timing,
     /// Size limits for values that this node writes. Larger values from other nodes are accepted up
-    /// to [`DEFAULT_ACCEPTED_LIMITS`](crate::DEFAULT_ACCEPTED_LIMITS).
+    /// to [`DEFAULT_ACCEPTED_LIMITS`].
     pub limits: Limits,
     /// How long [`stop`](crate::DistributedData::stop) may spend sending peers the data that they
     /// are missing, and how long [`leave`](crate::Cluster::leave) waits for open
@@ -82,7 +82,7 @@ pub struct StoreConfig {
     /// history is dropped early if the disk is full. Disabled by default.
     pub history: Option<Duration>,
     /// How long barriers wait for other nodes. Defaults to 3 s. The maximum is 30 s
-    /// ([`MAX_DEADLINE`](crate::MAX_DEADLINE)).
+    /// ([`MAX_DEADLINE`]).
     pub deadline: Duration,
     /// The limit on stored data. Unlimited by default.
     ///

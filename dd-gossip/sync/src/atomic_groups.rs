@@ -16,8 +16,9 @@ use crdt_core::{Context, Path, holds};
 pub const MAX_LINKED: usize = 8 * 1024 * 1024;
 
 /// Checking the size of a set of overlapping transactions builds its delta. If the set has at least
-/// this many transactions, we keep that delta for sending.
+/// this many transactions, or this many bytes, we keep that delta for sending.
 const LARGE_PART: usize = 256;
+const LARGE_PART_BYTES: usize = 256 * 1024;
 
 /// The data that must be sent atomically exceeds [`MAX_LINKED`], or the search for that data
 /// exceeded its [`SearchBudget`].
@@ -123,7 +124,8 @@ impl ConnectedGroups {
         for part in &mut parts {
             let mut unit = UnitBuilder::new(store, peer);
             part.collect(&mut unit, MAX_LINKED)?;
-            if part.all.len() >= LARGE_PART && unit.weight() <= room {
+            let is_large = part.all.len() >= LARGE_PART || unit.weight() >= LARGE_PART_BYTES;
+            if is_large && unit.weight() <= room {
                 room -= unit.weight();
                 part.built = Some(unit.finish());
             }

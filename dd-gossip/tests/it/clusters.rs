@@ -4,16 +4,11 @@
 use crdt_core::{LwwRegister, OrSet};
 use dd_gossip::{Member, MemberState, Replica};
 
+use crate::support::insert;
 use crate::support::net::Net;
 use crate::support::restarted;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-
-fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
-    net.write::<OrSet<String>>(name, key, |set| {
-        set.insert(element);
-    });
-}
 
 fn has(net: &Net, name: &str, key: &str, element: &str) -> bool {
     net[name]

@@ -7,14 +7,9 @@ use bytes::Bytes;
 use crdt_core::{LwwRegister, OrSet};
 use dd_gossip::{Changed, Event, FRAME_VERSION, MAX_PART, MadePush, Replica, Time, TrafficByKind};
 
+use crate::support::insert;
 use crate::support::net::Net;
 use crate::support::{Rng, config, craft, node, restarted, visible};
-
-fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
-    net.write::<OrSet<String>>(name, key, |set| {
-        set.insert(element);
-    });
-}
 
 fn has(net: &Net, name: &str, key: &str) -> bool {
     !net[name].view::<OrSet<String>>(key.as_bytes()).is_empty()

@@ -5,6 +5,8 @@ use std::time::Duration;
 use crdt_core::{OrSet, PnCounter};
 use dd_gossip::{Damage, Event, Member, MemberState, Replica, TombstonesAwaited, UpdateError};
 
+use crate::support::count;
+use crate::support::insert;
 use crate::support::net::Net;
 use crate::support::{config, craft, incarnation, node, restarted};
 
@@ -24,18 +26,6 @@ fn with_reader(members: &[&str]) -> Net {
     net.put(reader);
     feed(&mut net, members[0], "r");
     net
-}
-
-fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
-    net.write::<OrSet<String>>(name, key, |set| {
-        set.insert(element);
-    });
-}
-
-fn count(net: &mut Net, name: &str, by: i64) {
-    net.write::<PnCounter>(name, "counter", |counter| {
-        counter.add(by);
-    });
 }
 
 #[test]

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use crdt_core::{OrSet, PnCounter};
 use dd_gossip::{Config, Damage, Event, Member, MemberState, Timing};
 
+use crate::support::count;
+use crate::support::insert;
 use crate::support::net::Net;
 use crate::support::{config, craft, node};
 
@@ -69,12 +71,6 @@ fn cut(net: &mut Net, pairs: &[(&str, &str)]) {
 
 fn heal(net: &mut Net, pairs: &[(&str, &str)]) {
     pairs.iter().for_each(|(a, b)| net.connect(a, b));
-}
-
-fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
-    net.write::<OrSet<String>>(name, key, |set| {
-        set.insert(element);
-    });
 }
 
 /// Returns the sender, receiver and data bytes for each pair of nodes that transferred more than
@@ -190,12 +186,6 @@ fn a_majority_of_two_regions_confirms_a_write_as_soon_as_it_has_it() {
     let confirm = net["b"].begin_confirm(6).unwrap();
     net.run_millis(5);
     assert_eq!(net["b"].confirmed_by(confirm).len(), 6);
-}
-
-fn count(net: &mut Net, name: &str, by: i64) {
-    net.write::<PnCounter>(name, "counter", |counter| {
-        counter.add(by);
-    });
 }
 
 const REMOTE: [&str; 12] = ["n", "o", "p", "q", "r", "s", "t", "u", "v", "w", "x", "y"];

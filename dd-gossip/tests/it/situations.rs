@@ -5,16 +5,11 @@ use crdt_core::kernel::{Cursor, NodeRef, Value};
 use crdt_core::{Crdt, LwwRegister, OrMap, OrSet, PnCounter, Shape};
 use dd_gossip::{Damage, Event, Replica};
 
+use crate::support::insert;
 use crate::support::net::Net;
 use crate::support::{craft, incarnation, restarted};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-
-fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
-    net.write::<OrSet<String>>(name, key, |set| {
-        set.insert(element);
-    });
-}
 
 fn elements(net: &Net, name: &str, key: &str) -> Vec<String> {
     net[name]

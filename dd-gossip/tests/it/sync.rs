@@ -8,14 +8,9 @@ use crdt_core::{Context, Dot, LwwRegister, OrSet, PnCounter, ReplicaId, VersionV
 use dd_gossip::{Config, Event, MAX_FRAME, Replica, Time, Timing};
 
 use crate::support::craft::ScriptedPeer;
+use crate::support::insert;
 use crate::support::net::Net;
 use crate::support::{assert_invariants, config, craft, node, replica_id, visible, write};
-
-fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
-    net.write::<OrSet<String>>(name, key, |set| {
-        set.insert(element);
-    });
-}
 
 /// Returns the frame kinds and total bytes that two idle, equal replicas with `keys` keys exchange.
 fn idle_traffic(keys: usize) -> (Vec<u8>, usize) {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crdt_core::{Dot, LwwRegister, OrSet, PnCounter};
 use dd_gossip::{Config, MIN_CHUNK, Replica};
 
+use crate::support::insert;
 use crate::support::net::Net;
 use crate::support::{config, craft, node, restarted};
 
@@ -16,12 +17,6 @@ fn short_absence_config(name: &str) -> Config {
     let mut config = config(name, &NAMES);
     config.timing.away = Duration::from_secs(60);
     config
-}
-
-fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
-    net.write::<OrSet<String>>(name, key, |set| {
-        set.insert(element);
-    });
 }
 
 fn tombstones(net: &mut Net) -> Vec<usize> {

@@ -1,6 +1,6 @@
 //! The end-to-end fault test. This crate is internal and has no stable API.
 //!
-//! [`run`] starts real stores, each with the real Redis command layer, on simulated hosts and an
+//! [`run()`] starts real stores, each with the real Redis command layer, on simulated hosts and an
 //! in-memory network. Clients keep reading and writing on every node while the nemesis injects
 //! faults. The workloads check what the manual promises, as clients see it: during the faults, and
 //! again once the cluster has converged.
@@ -119,7 +119,7 @@ pub fn run(seed: u64) -> Result<Report, Report> {
     run_workload(seed, (seed % WORKLOADS.len() as u64) as usize)
 }
 
-/// Like [`run`], but the first workload is the one at `index` in [`workload_names`].
+/// Like [`run()`], but the first workload is the one at `index` in [`workload_names`].
 ///
 /// # Errors
 ///

@@ -16,6 +16,8 @@ use dd_processes::cargo::{WRAPPER, cargo, is_installed, root};
 const RECORD: &str = "benches/instructions.json";
 /// Maximum allowed increase over the baseline, in percent.
 const TOLERANCE: f64 = 10.0;
+/// Number of keys in the store for the baseline.
+const DEFAULT_KEYS: u64 = 20_000;
 /// Callgrind pattern for the function to measure.
 const COUNTED: &str = "*count_instructions::counted*";
 
@@ -26,7 +28,7 @@ pub(crate) struct Instructions {
     #[arg(long)]
     only: Vec<String>,
     /// Number of keys in the store, or elements in its set. The baseline uses the default
-    #[arg(long, default_value_t = 20_000, conflicts_with_all = ["check", "record"])]
+    #[arg(long, default_value_t = DEFAULT_KEYS, conflicts_with_all = ["check", "record"])]
     keys: u64,
     /// Compare with the recorded baseline instead, and fail if an operation regressed by more than
     /// 10%
@@ -60,6 +62,15 @@ impl Instructions {
             compare(&program, &operations, self.keys)
         }
     }
+}
+
+/// Compares the operations of the data types, without those of the store.
+pub(super) fn compare_types() -> Result<()> {
+    find_valgrind()?;
+    let program = build(false)?;
+    let operations = list(&program)?;
+    let of_types = operations.lines().filter(|name| !name.starts_with("store"));
+    compare(&program, &Vec::from_iter(of_types), DEFAULT_KEYS)
 }
 
 fn compare(program: &Path, operations: &[&str], keys: u64) -> Result<()> {

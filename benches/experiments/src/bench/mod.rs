@@ -2,17 +2,15 @@
 
 pub(crate) mod instructions;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use clap::Subcommand;
-
-use dd_processes::cargo::cargo;
 
 use crate::measure::RedisBench;
 
 /// Benchmark against other libraries, side by side in one run
 #[derive(Debug, Subcommand)]
 pub(crate) enum Bench {
-    /// Compare the data types with `crdts`: time, heap usage and encoded size
+    /// Compare the instruction counts of the data types with `crdts`. Requires valgrind
     Types,
     Instructions(instructions::Instructions),
     Redis(RedisBench),
@@ -21,23 +19,9 @@ pub(crate) enum Bench {
 impl Bench {
     pub(crate) fn run(&self) -> Result<()> {
         match self {
-            Bench::Types => {
-                run("bench", &["--bench", "criterion", "--", "^libraries/"])?;
-                run("run", &["--release", "--bin", "compare-memory"])
-            }
+            Bench::Types => instructions::compare_types(),
             Bench::Instructions(instructions) => instructions.run(),
             Bench::Redis(redis) => redis.run(),
         }
     }
-}
-
-/// Runs the cargo `subcommand` with `args` on the `benches` package.
-fn run(subcommand: &str, args: &[&str]) -> Result<()> {
-    let status = cargo()
-        .args([subcommand, "--quiet", "--package", "benches"])
-        .args(args)
-        .status()
-        .with_context(|| format!("running {}", args.join(" ")))?;
-    ensure!(status.success(), "{} failed: {status}", args.join(" "));
-    Ok(())
 }

@@ -1,5 +1,6 @@
 //! Measures the primary port of three nodes, their `--redis` port, and Valkey with `WAIT 1`.
 
+use std::array::from_fn;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
@@ -12,7 +13,7 @@ use dd_processes::cluster::{Cluster, NODES, Settings};
 use dd_testkit::redis::request;
 
 use super::redis_client::{connect, send};
-use super::redis_setup::Setup;
+use super::redis_setup::{CpuTimes, Setup};
 use super::report::{About, Column, Output, Report, cells, median, number, processors, text};
 use super::times::Times;
 
@@ -21,21 +22,31 @@ const KEYS: usize = 1000;
 const VALUE: [u8; 100] = [b'x'; 100];
 /// Number of connections in a throughput measurement.
 const WRITERS: usize = 50;
+/// Number of connections that write while another one reads.
+const WRITERS_BESIDE_READER: usize = 4;
+/// Delay between two calls while the CPU time is measured. Every tenth call is a write.
+const CALL_INTERVAL: Duration = Duration::from_millis(1);
+/// Number of connections for the CPU time of a connection. Each leaves a port in TIME_WAIT.
+const SHORT_CONNECTIONS: usize = 200;
 /// Delay between two background writes to a node's `--redis` port.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(1);
 /// The options with which the peer syncs each write to disk before it replies.
 const FSYNC_ALWAYS: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
-const COLUMNS: [Column; 6] = [
+/// Number of columns that are measured.
+const FIGURES: usize = 7;
+const COLUMNS: [Column; FIGURES + 1] = [
     text("", 38),
     number("write p50", "us", 0),
     number("write p99", "us", 0),
     number("read p50", "us", 0),
+    number("beside writers", "us", 0),
     number("writes a second", "", 0),
-    number("share of --redis", "", 2),
+    number("CPU per call", "us", 0),
+    number("per connection", "us", 0),
 ];
 
-/// Measure the latency and throughput of the primary port, and of Valkey with WAIT 1
+/// Measure the latency, throughput and CPU time of the primary port, and of Valkey with WAIT 1
 #[derive(Debug, Args)]
 pub(crate) struct Primary {
     /// Measure this dd-node binary instead of building one
@@ -63,6 +74,8 @@ struct Target {
     waits: bool,
     /// The ports to which other clients write meanwhile.
     background: Vec<String>,
+    /// The IDs of all server processes.
+    processes: Vec<u32>,
 }
 
 impl Primary {
@@ -88,22 +101,31 @@ impl Primary {
             background.push(cluster.node(at)?.redis()?.to_owned());
         }
         let port = cluster.node(primary)?.primary_port()?.to_owned();
+        let ids =
+            |cluster: &Cluster| Vec::from_iter(cluster.nodes().map(|it| it.process.child.id()));
+        let (nodes, peers) = (ids(&cluster), Vec::from_iter(peer.process_ids()));
+        let plain_port = plain.node(0)?.redis()?.to_owned();
         let targets = [
-            Target::new("--redis", cluster.node(primary)?.redis()?),
-            Target::new("--redis, without --redis-primary", plain.node(0)?.redis()?),
-            Target::new("primary port", &port),
+            Target::new("--redis", cluster.node(primary)?.redis()?, &nodes),
+            Target::new(
+                "--redis, without --redis-primary",
+                &plain_port,
+                &ids(&plain),
+            ),
+            Target::new("primary port", &port, &nodes),
             Target::new(
                 "primary port, forwarded",
                 cluster.node(others[0])?.primary_port()?,
+                &nodes,
             ),
             Target {
                 background,
-                ..Target::new("primary port, with --redis writers", &port)
+                ..Target::new("primary port, with --redis writers", &port, &nodes)
             },
-            Target::new("peer", peer.address()),
+            Target::new("peer", peer.address(), &peers),
             Target {
                 waits: true,
-                ..Target::new("peer with WAIT 1", peer.address())
+                ..Target::new("peer with WAIT 1", peer.address(), &peers)
             },
         ];
 
@@ -112,7 +134,9 @@ impl Primary {
             counted: format!(
                 "Three processes on loopback, {persistence} ({} processors). SET and GET of \
                  {} bytes on {KEYS} keys. Latencies are of one connection, and throughput of \
-                 {WRITERS}, without pipelining. --redis writers: one on each other node, which \
+                 {WRITERS}, without pipelining. Beside writers: a read while {WRITERS_BESIDE_READER} \
+                 connections write other keys. CPU time is that of all processes, for a call every \
+                 {CALL_INTERVAL:?} of which 90 % read, and for a connection with one GET. --redis writers: one on each other node, which \
                  pauses for {BACKGROUND_INTERVAL:?} after each write. Peer: {} with two replicas. \
                  Medians of {} rounds.",
                 processors(),
@@ -123,7 +147,7 @@ impl Primary {
             columns: &COLUMNS,
         });
         // Alternate between the targets, so that a change in the machine's speed affects them all.
-        let mut samples = vec![Vec::new(); targets.len()];
+        let mut samples = vec![Vec::<[f64; FIGURES]>::new(); targets.len()];
         for _ in 0..self.rounds {
             for (target, samples) in targets.iter().zip(&mut samples) {
                 samples.push(target.measure(Duration::from_millis(self.duration))?);
@@ -135,30 +159,37 @@ impl Primary {
             cluster.await_primary()? == primary,
             "the primary changed during the measurement"
         );
-        let medians = |samples: &[[f64; 4]]| {
-            [0, 1, 2, 3].map(|column| median(samples.iter().map(|row| row[column]).collect()))
-        };
-        let [.., baseline] = medians(&samples[0]);
         for (target, samples) in targets.iter().zip(&samples) {
-            let [p50, p99, read, rate] = medians(samples);
-            report.row(cells![target.name, p50, p99, read, rate, rate / baseline])?;
+            let [p50, p99, read, beside, rate, call, connection] =
+                from_fn(|column| median(samples.iter().map(|row| row[column]).collect()));
+            report.row(cells![
+                target.name,
+                p50,
+                p99,
+                read,
+                beside,
+                rate,
+                call,
+                connection
+            ])?;
         }
         Ok(report)
     }
 }
 
 impl Target {
-    fn new(name: &'static str, address: &str) -> Self {
+    fn new(name: &'static str, address: &str, processes: &[u32]) -> Self {
         Self {
             name,
             address: address.to_owned(),
             waits: false,
             background: Vec::new(),
+            processes: processes.to_vec(),
         }
     }
 
-    /// Returns the median and 99th percentile of writes, the median of reads, and the throughput.
-    fn measure(&self, duration: Duration) -> Result<[f64; 4]> {
+    /// Returns the figures of the [`COLUMNS`].
+    fn measure(&self, duration: Duration) -> Result<[f64; FIGURES]> {
         let is_done = AtomicBool::new(false);
         scope(|scope| {
             let mut writers = Vec::new();
@@ -174,40 +205,74 @@ impl Target {
         })
     }
 
-    fn figures(&self, duration: Duration) -> Result<[f64; 4]> {
-        let set = |key: &[u8]| {
-            let mut commands = vec![request(&[b"SET", key, &VALUE])];
+    fn figures(&self, duration: Duration) -> Result<[f64; FIGURES]> {
+        let name = |key: usize| format!("key:{key}").into_bytes();
+        let get = |key| vec![request(&[b"GET", &name(key)])];
+        let set = |key| {
+            let mut commands = vec![request(&[b"SET", &name(key), &VALUE])];
             commands.extend(self.waits.then(|| request(&[b"WAIT", b"1", b"0"])));
             commands
         };
-        let throughput = self.load(WRITERS, duration, set)?.per_second();
-        let writes = self.load(1, duration, set)?;
-        let reads = self.load(1, duration, |key| vec![request(&[b"GET", key])])?;
+        let load = |connections, commands: &(dyn Fn(usize) -> Vec<Vec<u8>> + Sync)| {
+            self.load(connections, duration, Duration::ZERO, commands)
+        };
+        let throughput = load(WRITERS, &set)?.per_second();
+        let writes = load(1, &set)?;
+        let reads = load(1, &get)?;
+        let beside = scope(|scope| {
+            let writers = scope.spawn(|| load(WRITERS_BESIDE_READER, &|key| set(KEYS + key)));
+            let reads = load(1, &get);
+            writers.join().map_err(|_| anyhow!("a writer panicked"))??;
+            reads
+        })?;
+        let mix = |key| if key % 10 == 0 { set(key) } else { get(key) };
+        let call = self.cpu_per_call(|| {
+            let times = self.load(WRITERS, 2 * duration, CALL_INTERVAL, &mix)?;
+            Ok(times.count())
+        })?;
+        let connection = self.cpu_per_call(|| {
+            for key in 0..SHORT_CONNECTIONS {
+                send(&mut connect(&self.address)?, &get(key)[0])?;
+            }
+            Ok(SHORT_CONNECTIONS)
+        })?;
         let [p50, p99] = [50.0, 99.0].map(|percent| writes.micros(percent));
-        Ok([p50, p99, reads.micros(50.0), throughput])
+        let [read, beside] = [reads, beside].map(|times| times.micros(50.0));
+        Ok([p50, p99, read, beside, throughput, call, connection])
     }
 
-    /// Keeps the `commands` for one key outstanding on each of `connections`, and returns their
-    /// latencies. One thread serves the connections in turn, which leaves the servers the most CPU
-    /// time.
+    /// Returns the servers' CPU time in microseconds for each of the calls that `run` counts, or NaN if
+    /// the system does not report it.
+    fn cpu_per_call(&self, run: impl FnOnce() -> Result<usize>) -> Result<f64> {
+        let cpu_times = || CpuTimes::of(self.processes.iter().copied());
+        let before = cpu_times();
+        let calls = run()?;
+        let used = cpu_times().since(&before);
+        Ok(used.map_or(f64::NAN, |it| it.as_secs_f64() * 1e6 / calls as f64))
+    }
+
+    /// Keeps the `commands` for one key outstanding on each of `connections`, with at least `interval`
+    /// between two calls, and returns their latencies. One thread serves the connections in turn, which
+    /// leaves the servers the most CPU time.
     fn load(
         &self,
         connections: usize,
         duration: Duration,
-        commands: impl Fn(&[u8]) -> Vec<Vec<u8>>,
+        interval: Duration,
+        commands: &dyn Fn(usize) -> Vec<Vec<u8>>,
     ) -> Result<Times> {
-        let replies = commands(b"").len();
-        let packet = |key| commands(format!("key:{key}").as_bytes()).concat();
-        let packets: Vec<_> = (0..KEYS).map(packet).collect();
+        let packets = (0..KEYS).map(commands).map(|it| (it.concat(), it.len()));
+        let packets: Vec<_> = packets.collect();
         let mut clients = Vec::new();
         for _ in 0..connections {
-            clients.push((connect(&self.address)?, None::<Instant>));
+            clients.push((connect(&self.address)?, None::<(Instant, usize)>));
         }
         let mut times = Vec::new();
         let began = Instant::now();
+        let mut due = began;
         for turn in 0.. {
             let (client, sent) = &mut clients[turn % connections];
-            if let Some(sent) = sent.take() {
+            if let Some((sent, replies)) = sent.take() {
                 for _ in 0..replies {
                     let reply = client.reply()?;
                     ensure!(!reply.starts_with('-'), "error reply: {reply}");
@@ -218,8 +283,11 @@ impl Target {
                 break;
             }
             if began.elapsed() < duration {
-                *sent = Some(Instant::now());
-                client.send(&packets[turn % KEYS])?;
+                due += interval;
+                sleep(due.saturating_duration_since(Instant::now()));
+                let (packet, replies) = &packets[turn % KEYS];
+                *sent = Some((Instant::now(), *replies));
+                client.send(packet)?;
             }
         }
         Ok(Times::of(times, began.elapsed()))

@@ -34,6 +34,29 @@ pub(super) struct Setup {
 /// The CPU time of each server thread in nanoseconds, keyed by the thread's directory in `/proc`.
 pub(super) struct CpuTimes(BTreeMap<PathBuf, u64>);
 
+impl CpuTimes {
+    /// Reads the CPU times of the `processes`. They are empty on systems other than Linux.
+    pub(super) fn of(processes: impl Iterator<Item = u32>) -> Self {
+        let tasks = |id| read_dir(format!("/proc/{id}/task"));
+        let threads = processes.flat_map(tasks).flatten().flatten();
+        let time = |thread: PathBuf| {
+            // Read `schedstat`, because `stat` rounds CPU times to 10 ms.
+            let text = read_to_string(thread.join("schedstat")).ok()?;
+            Some((thread, text.split(' ').next()?.parse().ok()?))
+        };
+        Self(threads.filter_map(|thread| time(thread.path())).collect())
+    }
+
+    /// Returns the user and system time since `before`, if the system reports it.
+    pub(super) fn since(self, before: &Self) -> Option<Duration> {
+        let used = |(thread, now): (PathBuf, u64)| {
+            now.saturating_sub(before.0.get(&thread).copied().unwrap_or(0))
+        };
+        let nanos = self.0.into_iter().map(used).sum();
+        (!before.0.is_empty()).then(|| Duration::from_nanos(nanos))
+    }
+}
+
 impl Setup {
     /// Starts `count` servers of `program` with the options `extra`: a primary and its replicas.
     pub(super) fn redis(program: &Path, count: usize, extra: &[&str]) -> Result<Self> {
@@ -130,25 +153,14 @@ impl Setup {
         Ok(())
     }
 
-    /// Reads the CPU times. They are empty on systems other than Linux.
+    /// Reads the CPU times of all processes.
     pub(super) fn cpu_times(&self) -> CpuTimes {
-        let tasks = |id| read_dir(format!("/proc/{id}/task"));
-        let threads = self.process_ids().flat_map(tasks).flatten().flatten();
-        let time = |thread: PathBuf| {
-            // Read `schedstat`, because `stat` rounds CPU times to 10 ms.
-            let text = read_to_string(thread.join("schedstat")).ok()?;
-            Some((thread, text.split(' ').next()?.parse().ok()?))
-        };
-        CpuTimes(threads.filter_map(|thread| time(thread.path())).collect())
+        CpuTimes::of(self.process_ids())
     }
 
     /// Returns the user and system time of all processes since `before`, if the system reports it.
     pub(super) fn cpu_since(&self, before: &CpuTimes) -> Option<Duration> {
-        let used = |(thread, now): (PathBuf, u64)| {
-            now.saturating_sub(before.0.get(&thread).copied().unwrap_or(0))
-        };
-        let nanos = self.cpu_times().0.into_iter().map(used).sum();
-        (!before.0.is_empty()).then(|| Duration::from_nanos(nanos))
+        self.cpu_times().since(before)
     }
 
     /// Returns the resident memory of the first process in bytes, if the system reports it.
@@ -162,7 +174,7 @@ impl Setup {
         Ok(self)
     }
 
-    fn process_ids(&self) -> impl Iterator<Item = u32> {
+    pub(super) fn process_ids(&self) -> impl Iterator<Item = u32> {
         let redis = self.redis.iter().map(|server| &server.process);
         let nodes = self
             .cluster

@@ -23,7 +23,7 @@
 //! If an event has both a tombstone and an entry at the same path, as a register write does, the
 //! tombstone is encoded inside the entry. This avoids repeating the path and the dot.
 //!
-//! A sibling [`Group`] includes all eligible siblings that follow it, and counts as a single leaf.
+//! A sibling group includes all eligible siblings that follow it, and counts as a single leaf.
 
 use alloc::vec::Vec;
 

@@ -217,8 +217,9 @@ impl<'a> ChildrenRef<'a> {
 
     /// Returns the live child at index `n`, counting from 0, in O(log n).
     pub fn nth(self, mut n: usize) -> Option<(&'a [u8], NodeRef<'a>)> {
-        let ChildStorage::OutOfLine(subtree) = self.below else {
-            return self.iter().nth(n);
+        let subtree = match self.below {
+            ChildStorage::Packed(below) => return self.unpack(self.packed(below).nth(n)),
+            ChildStorage::OutOfLine(subtree) => subtree,
         };
         let mut tree = &subtree.below;
         loop {
@@ -305,6 +306,10 @@ impl<'a> ChildrenRef<'a> {
         }
     }
 
+    fn unpack(self, child: Option<(&'a [u8], &'a [u8])>) -> Option<(&'a [u8], NodeRef<'a>)> {
+        child.map(|(name, child)| (name, NodeRef::from_packed(self.tables, child)))
+    }
+
     fn child_at(self, block: &'a Block, at: usize) -> (&'a [u8], NodeRef<'a>) {
         (
             block.name(at),
@@ -314,8 +319,9 @@ impl<'a> ChildrenRef<'a> {
 
     /// Returns the live child with the greatest name.
     pub fn last(self) -> Option<(&'a [u8], NodeRef<'a>)> {
-        let ChildStorage::OutOfLine(subtree) = self.below else {
-            return self.iter().last();
+        let subtree = match self.below {
+            ChildStorage::Packed(below) => return self.unpack(self.packed(below).last()),
+            ChildStorage::OutOfLine(subtree) => subtree,
         };
         let mut tree = &subtree.below;
         loop {

@@ -4,6 +4,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use dd_store::by_bytes::Reporter;
+use dd_store::{NodeId, Problem, ProblemKind};
+use parking_lot::Mutex;
+
 use super::options::Args;
 
 /// A group of files that is loaded as a whole, and only takes effect on a reload.
@@ -111,6 +115,25 @@ impl ReloadedFiles {
         };
         let files = self.files.iter().filter(differs);
         files.map(|file| file.path.clone()).collect()
+    }
+}
+
+/// The latest result of [`ReloadedFiles::not_reloaded`]. The status must not wait for the file system.
+#[derive(Default)]
+pub(crate) struct NotReloaded(pub(crate) Mutex<Vec<PathBuf>>);
+
+impl Reporter for NotReloaded {
+    fn problems(&self, local: &NodeId, problems: &mut Vec<Problem>) {
+        for path in &*self.0.lock() {
+            let mut problem = Problem::of_node(
+                local,
+                ProblemKind::CredentialsNotReloaded,
+                format!("{} has changed since {local} loaded it", path.display()),
+                "Whoever was removed from the file keeps their access until you reload it",
+            );
+            problem.command = Some("dd-node renew".to_owned());
+            problems.push(problem);
+        }
     }
 }
 

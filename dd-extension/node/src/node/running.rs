@@ -3,7 +3,7 @@
 
 use std::convert::Infallible;
 use std::path::PathBuf;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use dd_redis::RedisServer;
@@ -20,7 +20,7 @@ use crate::config::identity::IdentityArgs;
 use crate::config::options::Args;
 use crate::config::options_file::{ChangedOptions, OptionsFile};
 use crate::config::redis::RedisArgs;
-use crate::config::reloaded::{Credential, ReloadedFiles};
+use crate::config::reloaded::{Credential, NotReloaded, ReloadedFiles};
 use crate::config::secret_file::SecretFile;
 use crate::config::secrets;
 use crate::error::Failure;
@@ -46,6 +46,7 @@ pub(crate) struct Renewed {
 
 pub(crate) struct Running {
     files: Mutex<ReloadedFiles>,
+    not_reloaded: Arc<NotReloaded>,
     options: OptionsFile,
     identity: IdentityArgs,
     secret_file: Option<SecretFile>,
@@ -71,8 +72,11 @@ impl Running {
         enrolment: Option<Enrolment>,
         secret_file: Option<SecretFile>,
     ) -> Self {
+        let not_reloaded = Arc::new(NotReloaded::default());
+        store.by_bytes().add_reporter(&not_reloaded);
         Self {
             files: Mutex::new(files),
+            not_reloaded,
             options,
             identity: args.identity,
             secret_file,
@@ -259,8 +263,8 @@ impl Running {
         let users = (self.servers.lock().redis.as_ref()).and_then(RedisServer::users_reloaded_at);
         let mut files = self.files.lock();
         files.set_users_reloaded(users);
-        let store = self.store.by_bytes();
-        store.set_changed_credentials(files.not_reloaded());
+        let changed = files.not_reloaded();
+        *self.not_reloaded.0.lock() = changed;
     }
 
     fn reload_files(&self) -> Result<(), Failure> {

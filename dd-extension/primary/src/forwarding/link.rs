@@ -17,8 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::beats::{BEAT_INTERVAL, SERVING, STARTING, STOPPING, UNCONFIRMED};
 use super::header::{DialError, Purpose};
+use crate::beats::{BEAT_INTERVAL, SERVING, STARTING, STOPPING, UNCONFIRMED};
 use crate::candidate::TermId;
 use crate::{DIAL_TIMEOUT, Primary, QUIET_TIME, Remote, Route};
 

@@ -4,9 +4,9 @@
 //! | --- | --- |
 //! | `header` | begins a connection between two nodes, and authenticates them |
 //! | `relay` | copies a client's bytes |
-//! | `link`, `beats` | the forwarder's and the primary's end of the connection that they watch |
+//! | `link`, `echo` | the forwarder's and the primary's end of the connection that they watch |
 
-mod beats;
+mod echo;
 mod header;
 mod link;
 mod relay;
@@ -21,7 +21,6 @@ use dd_store::{NodeId, PrimaryStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use self::beats::Beats;
 pub use self::header::{Addresses, Authenticating, Authenticator, Distrust};
 use self::header::{DialError, Header, Purpose};
 pub(crate) use self::link::Link;
@@ -215,7 +214,7 @@ impl Primary {
         tokio::select! {
             biased;
             () = fences.ended() => Ok(()),
-            end = fences.beats.echo(candidate, header, &mut stream) => end,
+            end = echo::echo(&fences.beats, candidate, header, &mut stream) => end,
         }
     }
 

@@ -86,7 +86,7 @@ pub(super) async fn write(
         monitor.drain(reply);
     }
     if let Some(gate) = &mut session.gate
-        && (!reply.bytes().is_empty() || session.unfenced.is_full())
+        && !reply.bytes().is_empty()
         && holds!("replies-wait-for-a-fence")
     {
         let held = &session.client.buffers.replies;

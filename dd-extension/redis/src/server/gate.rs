@@ -12,10 +12,11 @@ use tokio::io::AsyncRead;
 use crate::state::clients::Client;
 use crate::state::session::Session;
 use crate::state::stalls::read_ahead;
+use crate::state::unfenced::Unfenced;
 
-/// Returns `true` if the next buffered command has to wait for a fence: because the last one is too
-/// old, the connection's batch of writes is full, or its reply must not be held together with the replies in `reply`.
-pub(super) fn needs_fence(session: &Session, requests: &mut Requests, reply: &Reply) -> bool {
+/// Returns `true` if the next buffered command has to wait: because the last check is too old, the
+/// connection's batch of writes is full, or its reply must not be held together with those in `reply`.
+pub(super) fn needs_admission(session: &Session, requests: &mut Requests, reply: &Reply) -> bool {
     let Some(gate) = &session.gate else {
         return false;
     };
@@ -31,6 +32,11 @@ pub(super) async fn wait_for_admission(
     session: &mut Session,
     requests: &mut Requests,
 ) -> io::Result<()> {
+    // Replies that are turned off or skip the fence have not ended the batch.
+    if let Some(gate) = session.gate.as_mut().filter(|_| session.unfenced.is_full()) {
+        gate.fence().await?;
+        session.unfenced = Unfenced::default();
+    }
     let is_shut = |gate: &&Gate| !admits(gate, session, &requests.argv());
     if let Some(gate) = session.gate.as_ref().filter(is_shut) {
         let is_write = session.creates_events(&requests.argv());

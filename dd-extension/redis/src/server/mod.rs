@@ -120,6 +120,7 @@ impl RedisServer {
         }
         let shared = Arc::new(shared);
         shared.raw.report_redis(&shared);
+        shared.raw.add_reporter(&shared);
         let weak = Arc::downgrade(&shared);
         let accept = accept(listener, primary_port, shared, config.tls);
         Ok(Self {

@@ -1,16 +1,17 @@
 //! The limits on client connections, and how much of them is in use.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dd_store::Store;
-use dd_store::by_bytes::{ClientLimit, Contribution};
+use dd_store::by_bytes::{Contribution, Metric, Reporter};
+use dd_store::{NodeId, Problem, ProblemKind, Store};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::config::RedisConfig;
 use crate::state::buffer_limit::BufferLimit;
+use crate::state::shared::Shared;
 
 /// How long a connection is silent before TCP starts to probe the client.
 pub(crate) const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
@@ -42,6 +43,55 @@ impl ClientLimits {
             last_refusal: LastRefusal::default(),
         }
     }
+}
+
+impl Reporter for Shared {
+    fn problems(&self, local: &NodeId, problems: &mut Vec<Problem>) {
+        let (limit, remedy) = match self.limits.last_refusal.recent() {
+            None => return,
+            Some(ClientLimit::Clients(max)) => (
+                format!("{max} clients"),
+                "Look for leaked connections with CLIENT LIST, or restart the node with a higher \
+                 --redis-max-clients (`RedisConfig::clients` in Rust)",
+            ),
+            Some(ClientLimit::OpenFiles) => (
+                "open files".to_owned(),
+                "Restart the node with a higher limit: LimitNOFILE in systemd, or `ulimit -n` in a \
+                 shell",
+            ),
+        };
+        let text = format!("{local} has recently refused Redis clients at its limit of {limit}");
+        problems.push(Problem::of_node(
+            local,
+            ProblemKind::ClientsRefused,
+            text,
+            remedy,
+        ));
+    }
+
+    fn metrics(&self, metrics: &mut Vec<Metric>) {
+        metrics.push(Metric {
+            name: "dd_redis_max_clients",
+            help: "Maximum number of Redis clients",
+            is_counter: false,
+            value: self.limits.max_clients as u64,
+        });
+        metrics.push(Metric {
+            name: "dd_redis_refused_clients",
+            help: "Redis connections refused at the limit on clients or open files",
+            is_counter: true,
+            value: self.clients.counts.refused.load(Ordering::Relaxed),
+        });
+    }
+}
+
+/// A reason to refuse a new client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientLimit {
+    /// The server has this many clients, which is its configured maximum.
+    Clients(usize),
+    /// The process is close to its limit on open files.
+    OpenFiles,
 }
 
 /// When and why the server last refused a client.

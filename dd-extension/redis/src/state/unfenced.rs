@@ -51,6 +51,11 @@ impl Unfenced {
         self.early_len += len;
     }
 
+    /// Makes the next reply wait for a whole fence.
+    pub(crate) fn require_fence(&mut self) {
+        self.needs_fence = true;
+    }
+
     /// Returns true if no further write may run before a fence.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use dd_extension::redis::serve_in_memory;
+use dd_extension::redis::{MAX_POSITION_BYTES, serve_in_memory};
 use dd_extension::{Cluster, DistributedData, MaxMemory, NodeId, Store, StoreConfig};
 use dd_store::by_bytes::Reclaimable;
 use dd_store::host::{Host, inherit};
@@ -476,8 +476,57 @@ async fn the_messages_of_all_nodes_share_a_tenth_of_the_limit() {
     let accepted = publish_until_full(&mut b);
     assert!((400 * KB..=500 * KB).contains(&accepted), "{accepted}");
     let refusal = publish(&mut b, 10 * KB);
-    assert!(refusal.contains("up to 66 kB per second"), "{refusal}");
+    assert!(
+        refusal.contains("up to 58 kB per second in 5 messages"),
+        "{refusal}"
+    );
     assert_eq!(set(&mut b, "key", 100 * KB), "+OK");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rate_that_a_refusal_names_fits() {
+    for len in [100, 400, 4 * KB] {
+        let nodes = Node::cluster(["a", "b"], 2 * MB).await;
+        let mut client = nodes[0].connect();
+        let mut replies = (0..).map(|sent| (sent, publish(&mut client, len)));
+        let (accepted, refusal) = replies.find(|(_, it)| it != ":0").unwrap();
+        let number_before = |unit: &str| -> usize {
+            let (text, _) = refusal.split_once(unit).unwrap();
+            text.rsplit(' ').next().unwrap().parse().unwrap()
+        };
+        let advised = [
+            number_before(" kB per") * KB / len,
+            number_before(" messages of this"),
+        ];
+        for per_second in advised {
+            let fitting = accepted * 2 / 3..=accepted;
+            assert!(
+                fitting.contains(&(15 * per_second)),
+                "{accepted}: {refusal}"
+            );
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tables_of_cursors_and_read_positions_shrink_with_the_limit() {
+    for (limit, is_kept) in [(2 * MB, false), (1000 * MB, true)] {
+        let node = Node::alone(limit).await;
+        let mut client = node.connect();
+        assert_eq!(client.ask("MSET a 1 b 2 c 3"), "+OK");
+        let mut begin_scan = || {
+            let reply = client.ask("SCAN 0 COUNT 1");
+            let digits = reply.split('"').nth(1).unwrap().to_owned();
+            let next = format!("SCAN {digits} COUNT 1");
+            assert!(!client.ask(&next).starts_with('-'));
+            next
+        };
+        let first = begin_scan();
+        (0..200).for_each(|_| drop(begin_scan()));
+        assert_eq!(!client.ask(&first).starts_with('-'), is_kept);
+        let size = node.store.by_bytes().table_size(MAX_POSITION_BYTES);
+        assert_eq!(size == MAX_POSITION_BYTES, is_kept);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,6 +6,7 @@ use dd_extension::StoreConfig;
 use dd_extension::by_bytes::wall;
 use dd_extension::redis::RedisStream;
 use dd_extension::types::{Causal, ReplicaId};
+use dd_redis_types::stream::Id;
 use dd_testkit::MemoryNetwork;
 use tokio::time::sleep;
 
@@ -82,4 +83,44 @@ mod slow {
         assert_eq!(stored.view().writers().len(), 1);
         assert_eq!(stored.view().had_all().unwrap().of_nodes.len(), 1);
     }
+}
+
+#[test]
+fn the_ends_of_many_logs_are_found_whichever_are_empty() {
+    let mut stored = Causal::<RedisStream>::new(ReplicaId::new(7, 1));
+    let mut added = Vec::new();
+    for restart in 1..=50 {
+        let mut process = Causal::<RedisStream>::new(ReplicaId::new(7, restart + 1));
+        process.merge(&stored).unwrap();
+        for seq in 0..3 {
+            let tails = process.view().tails().unwrap();
+            assert_eq!(tails.last_id(), process.view().end().unwrap().0);
+            let id = Id::new(restart, seq);
+            let append = process.update(|stream| {
+                let log = stream.entries().incarnation_log();
+                stream.append(&tails, Some(log), id, Vec::new()).unwrap();
+                // Empty some logs, and remove only the last entry of others.
+                if restart % 5 == 0 || restart % 7 == 0 && seq == 2 {
+                    assert!(stream.remove(log, id).unwrap());
+                } else {
+                    added.push(id);
+                }
+            });
+            append.unwrap();
+        }
+        stored = process;
+    }
+    assert_eq!(stored.view().end().unwrap(), (Id::new(50, 2), 150));
+    let entries = || stored.view().entries().between(Id(0), Id::MAX);
+    assert_eq!(Vec::from_iter(entries().map(|it| it.id)), added);
+    assert!(
+        entries()
+            .rev()
+            .map(|it| it.id)
+            .eq(added.iter().rev().copied())
+    );
+    let mut both_ends = entries();
+    let pairs = std::iter::from_fn(|| Some([both_ends.next()?.id, both_ends.next_back()?.id]));
+    let expected = added.iter().zip(added.iter().rev()).map(|(a, b)| [*a, *b]);
+    assert!(pairs.eq(expected.take(added.len() / 2)));
 }

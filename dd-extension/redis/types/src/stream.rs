@@ -6,6 +6,7 @@
 
 mod append;
 mod authors;
+mod entries;
 mod pending;
 mod position;
 mod retirement;
@@ -22,6 +23,7 @@ use crdt_core::{
 use serde::{Deserialize, Serialize};
 
 pub use self::append::Tails;
+pub use self::entries::Entries;
 pub use self::position::{Horizon, Position};
 use crate::Blob;
 
@@ -178,6 +180,21 @@ impl<'a> LogsView<'a> {
             .filter_map(|(name, log)| Some((u64::decode(name)?, log.children())))
     }
 
+    /// Iterates over the last entry of each log, in the order of the logs' keys.
+    fn last_entries(self) -> impl Iterator<Item = Found<'a>> {
+        self.logs()
+            .filter_map(|(node, log)| found(node, log.last()?))
+    }
+
+    /// Returns the number of non-empty logs.
+    fn log_count(self) -> usize {
+        self.0.map_or(0, |logs| logs.children().len())
+    }
+
+    fn log(self, node: u64) -> Option<ChildrenRef<'a>> {
+        Some(self.0?.children().get(&node.to_be_bytes())?.children())
+    }
+
     /// Returns the number of entries.
     pub fn len(self) -> usize {
         self.logs().map(|(_, log)| log.len()).sum()
@@ -194,34 +211,27 @@ impl<'a> LogsView<'a> {
             let end = last
                 .0
                 .checked_add(1)
-                .map_or(log.len(), |end| below(log, end));
+                .map_or_else(|| log.len(), |end| below(log, end));
             below(log, first.0)..end
         })
     }
 
     /// Returns the entries that a reader at the position `had` has not received.
     pub fn behind(self, had: &Had) -> Entries<'a> {
-        self.places(|node, log| {
-            let next = had.of(node).0.checked_add(1);
-            next.map_or(log.len(), |next| below(log, next))..log.len()
-        })
+        self.places(|node, log| through(log, had.of(node))..log.len())
     }
 
     fn places(self, places: impl Fn(u64, ChildrenRef<'a>) -> Range<usize>) -> Entries<'a> {
-        let part = |(node, log)| Part {
-            node,
-            log,
-            left: places(node, log),
-            first: None,
-            last: None,
-        };
-        Entries(self.logs().map(part).collect())
+        let mut entries = Entries(Vec::with_capacity(self.log_count()));
+        for (node, log) in self.logs() {
+            entries.add(node, log, places(node, log));
+        }
+        entries
     }
 
     /// Returns the last entry of the log with key `node`.
     fn last_of(self, node: u64) -> Option<Found<'a>> {
-        let log = self.0?.children().get(&node.to_be_bytes())?.children();
-        found(node, log.last()?)
+        found(node, self.log(node)?.last()?)
     }
 }
 
@@ -247,6 +257,12 @@ fn below(log: ChildrenRef<'_>, id: u128) -> usize {
     start
 }
 
+/// Counts the entries of `log` up to and including `id`.
+fn through(log: ChildrenRef<'_>, id: Id) -> usize {
+    let next = id.0.checked_add(1);
+    next.map_or_else(|| log.len(), |next| below(log, next))
+}
+
 /// The entries that a reader has received, as the last received ID in each writer's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Had {
@@ -259,6 +275,22 @@ pub struct Had {
 impl Had {
     fn of(&self, node: u64) -> Id {
         self.of_nodes.get(&node).copied().unwrap_or(self.up_to)
+    }
+
+    /// Returns the records that are new or different in `next`, and the logs that it no longer lists.
+    fn changes_to(&self, next: &Self) -> (Vec<(u64, Id)>, Vec<u64>) {
+        let (mut moved, mut dropped) = (Vec::new(), Vec::new());
+        let mut before = self.of_nodes.iter().peekable();
+        for (log, id) in &next.of_nodes {
+            while let Some((gone, _)) = before.next_if(|(it, _)| *it < log) {
+                dropped.push(*gone);
+            }
+            if before.next_if(|(it, _)| *it == log) != Some((log, id)) {
+                moved.push((*log, *id));
+            }
+        }
+        dropped.extend(before.map(|(log, _)| *log));
+        (moved, dropped)
     }
 
     /// Records that the reader received `found`.
@@ -317,66 +349,6 @@ impl<'a> Found<'a> {
     }
 }
 
-/// An iterator over stream entries in ID order.
-#[derive(Clone, Debug)]
-pub struct Entries<'a>(Vec<Part<'a>>);
-
-/// A range of entries from one log.
-#[derive(Clone, Debug)]
-struct Part<'a> {
-    node: u64,
-    log: ChildrenRef<'a>,
-    /// The indexes of the remaining entries.
-    left: Range<usize>,
-    /// The first and last remaining entry, cached after lookup.
-    first: Option<Found<'a>>,
-    last: Option<Found<'a>>,
-}
-
-impl<'a> Part<'a> {
-    fn entry_at(&self, place: usize) -> Option<Found<'a>> {
-        let is_left = self.left.contains(&place);
-        is_left.then(|| found(self.node, self.log.nth(place)?))?
-    }
-}
-
-impl Entries<'_> {
-    /// Returns the number of remaining entries.
-    pub fn count_left(&self) -> usize {
-        self.0.iter().map(|part| part.left.len()).sum()
-    }
-}
-
-impl<'a> Iterator for Entries<'a> {
-    type Item = Found<'a>;
-
-    fn next(&mut self) -> Option<Found<'a>> {
-        let heads = self.0.iter_mut().filter_map(|part| {
-            part.first = part.first.or_else(|| part.entry_at(part.left.start));
-            Some((part.first?, part))
-        });
-        let (next, part) = heads.min_by_key(|(first, _)| first.id)?;
-        part.left.start += 1;
-        part.first = None;
-        Some(next)
-    }
-}
-
-impl DoubleEndedIterator for Entries<'_> {
-    fn next_back(&mut self) -> Option<Self::Item> {
-        let heads = self.0.iter_mut().filter_map(|part| {
-            part.last = part
-                .last
-                .or_else(|| part.entry_at(part.left.end.checked_sub(1)?));
-            Some((part.last?, part))
-        });
-        let (next, part) = heads.max_by_key(|(last, _)| last.id)?;
-        part.left.end -= 1;
-        part.last = None;
-        Some(next)
-    }
-}
-
 impl LogsEdit<'_> {
     /// Returns the ID of the writing node.
     pub fn node(&self) -> u64 {
@@ -431,10 +403,10 @@ impl<'a> RedisStreamView<'a> {
     ///
     /// [`PayloadError`] if an entry is malformed.
     pub fn had_all(&self) -> Result<Had, PayloadError> {
-        let last = |(node, _)| Some((node, self.entries().last_of(node)?.id));
+        let last = self.entries().last_entries();
         Ok(Had {
             up_to: self.end()?.0,
-            of_nodes: self.entries().logs().filter_map(last).collect(),
+            of_nodes: last.map(|last| (last.node, last.id)).collect(),
         })
     }
 
@@ -691,7 +663,7 @@ impl StreamGroupView<'_> {
         let mut of_nodes: BTreeMap<u64, Id> = passed
             .filter_map(|(node, id)| Some((node, Id(id.get()?))))
             .collect();
-        let (epoch, mut current) = (self.epoch()?, Vec::new());
+        let (epoch, mut current) = (self.epoch()?, Vec::with_capacity(of_nodes.len()));
         for ((mark_epoch, log), id) in self.marks().iter() {
             let id = Id(id.get().unwrap_or_default());
             if mark_epoch == epoch {

@@ -30,7 +30,8 @@ const VALUE_LIMIT: Limit = Limit {
 /// share one thread, so encoding them in place would delay the other feeds.
 const MAX_INLINE_NODES: usize = 1000;
 const MAX_INLINE_BYTES: usize = 64 * 1024;
-/// Size in bytes above which the cache is emptied before the next event is added.
+/// Size in bytes above which the cache is emptied before the next event is added. It is
+/// less under a low memory limit.
 const MAX_CACHED_BYTES: usize = 8 * 1024 * 1024;
 /// Approximate memory in bytes that a cache entry needs in addition to its event.
 const ENTRY_OVERHEAD: usize = 512;
@@ -39,11 +40,12 @@ const ENTRY_OVERHEAD: usize = 512;
 const RETENTION: Duration = Duration::from_secs(1);
 
 /// A handle to the shared cache. Its lock is not held while a value is encoded.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Encoder(Arc<Mutex<Cache>>);
 
 #[derive(Default)]
 struct Cache {
+    max_bytes: usize,
     events: BTreeMap<Name, Slot>,
     bytes: usize,
     is_expiry_scheduled: bool,
@@ -88,6 +90,13 @@ impl KeyState {
 }
 
 impl Encoder {
+    pub(crate) fn new(store: &Store) -> Self {
+        Self(Arc::new(Mutex::new(Cache {
+            max_bytes: store.by_bytes().table_size(MAX_CACHED_BYTES),
+            ..Cache::default()
+        })))
+    }
+
     /// Returns the event with the current values of `key`. Fails if the runtime is shutting down.
     pub(super) async fn key_event(&self, store: &Store, key: &[u8]) -> Result<Bytes, JoinError> {
         let slot = self.slot(key);
@@ -133,7 +142,7 @@ impl Encoder {
 
     /// Stores `slot` in `cache`, and counts `bytes` more towards the size limit.
     fn insert(&self, cache: &mut Cache, key: &[u8], slot: &Slot, bytes: usize) {
-        if cache.bytes > MAX_CACHED_BYTES {
+        if cache.bytes > cache.max_bytes {
             cache.clear();
         }
         cache.bytes += bytes;
@@ -203,7 +212,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_event_is_encoded_once_until_its_key_changes() {
         let dd = DistributedData::new();
-        let (store, encoder) = (start(&dd).await, Encoder::default());
+        let store = start(&dd).await;
+        let encoder = Encoder::new(&store);
         let hits = Key::<PnCounter>::of("k");
         let deadline = SystemTime::now() + Duration::from_secs(3600);
         let changes: [&dyn Fn(); 7] = [
@@ -230,7 +240,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_large_value_does_not_delay_small_ones() {
         let dd = DistributedData::new();
-        let (store, encoder) = (start(&dd).await, Encoder::default());
+        let store = start(&dd).await;
+        let encoder = Encoder::new(&store);
         set(&store, "large", &"x".repeat(2 * MAX_INLINE_BYTES));
         set(&store, "small", "x");
         // Pretend that another large value is being encoded.
@@ -247,7 +258,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_cache_is_bounded_in_size_and_time() {
         let dd = DistributedData::new();
-        let (store, encoder) = (start(&dd).await, Encoder::default());
+        let store = start(&dd).await;
+        let encoder = Encoder::new(&store);
         let max_entries = MAX_CACHED_BYTES / ENTRY_OVERHEAD;
         for n in 0..=max_entries {
             encoder

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use crdt_core::Name;
@@ -12,6 +12,7 @@ use dd_gossip::{Damage, NodeId, TransportStats};
 use parking_lot::Mutex;
 
 use crate::state::histogram::Histogram;
+use crate::state::reporters::Reporter;
 
 /// Measurements and recent incidents. They are only reported, and do not affect replication.
 #[derive(Debug, Default)]
@@ -35,8 +36,8 @@ pub(crate) struct Diagnostics {
     pub(crate) secret_file_warnings: Mutex<BTreeMap<PathBuf, String>>,
     /// The password, token and secret files from which the node accepts two secrets.
     pub(crate) two_secrets: Mutex<BTreeMap<PathBuf, TwoSecrets>>,
-    /// The credentials files that have changed since the node loaded them.
-    pub(crate) changed_credentials: Mutex<Vec<PathBuf>>,
+    /// The servers that report for themselves, for as long as they run.
+    pub(crate) reporters: Mutex<Vec<Weak<dyn Reporter>>>,
     /// The end time and duration of the most recent process stall.
     pub(crate) last_stall: Mutex<Option<(SystemTime, Duration)>>,
     /// Statistics contributed by servers, available for as long as the server keeps them alive.
@@ -47,6 +48,14 @@ pub(crate) struct Diagnostics {
     pub(crate) last_backup: Mutex<Option<SystemTime>>,
     /// The state of the election, for as long as this node has a primary port.
     pub(crate) primary: Mutex<Weak<Mutex<PrimaryStatus>>>,
+}
+
+impl Diagnostics {
+    /// Returns the reporters that are still running.
+    pub(crate) fn reporters(&self) -> Vec<Arc<dyn Reporter>> {
+        let reporters = self.reporters.lock();
+        reporters.iter().filter_map(Weak::upgrade).collect()
+    }
 }
 
 /// The state of a node's primary port. This is internal and has no stable API.

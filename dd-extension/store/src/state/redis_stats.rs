@@ -20,17 +20,6 @@ pub struct RedisCounts {
     pub hits: u64,
     /// Lookups by read commands that did not.
     pub misses: u64,
-    /// The limit that has made the server refuse a client in the last few minutes.
-    pub reached_limit: Option<ClientLimit>,
-}
-
-/// A reason to refuse a new client. This is internal and has no stable API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClientLimit {
-    /// The server has this many clients, which is its configured maximum.
-    Clients(usize),
-    /// The process is close to its limit on open files.
-    OpenFiles,
 }
 
 /// Like [`RedisCounts`], in more detail. This is internal and has no stable API.
@@ -42,10 +31,6 @@ pub struct RedisDetails {
     pub errors: Vec<(String, u64)>,
     /// The number of commands that were slow enough for the slow log.
     pub slow_commands: u64,
-    /// The number of clients that were refused at a [`ClientLimit`].
-    pub refused_clients: u64,
-    /// The configured maximum number of clients.
-    pub max_clients: u64,
     /// The number of commands of each kind that may need the primary, but used the ordinary port.
     pub uncoordinated: Vec<(&'static str, u64)>,
 }

@@ -39,11 +39,16 @@ impl StoreStatus {
         let primary = diagnostics.primary.lock().upgrade();
         let memory = resident();
         let commits = store.disk.as_ref().map(|it| it.commit_times.lock().clone());
+        let replica = store.replica.blocking_write().status();
+        let mut server_problems = Vec::new();
+        for reporter in diagnostics.reporters() {
+            reporter.problems(&replica.node, &mut server_problems);
+        }
         Self {
             cluster: locked.cluster,
             is_reader: store.is_reader,
             readiness: store.readiness(),
-            replica: store.replica.blocking_write().status(),
+            replica,
             members: store.membership.members.lock().clone(),
             awaited: store.awaited_members(),
             expected_nodes: store.membership.expected_nodes,
@@ -87,7 +92,7 @@ impl StoreStatus {
             diverged: diagnostics.diverged.lock().clone(),
             secret_file_warnings: secret_file_warnings(store),
             two_secrets: diagnostics.two_secrets.lock().clone(),
-            changed_credentials: diagnostics.changed_credentials.lock().clone(),
+            server_problems,
             acknowledges_from_disk: store.disk.as_ref().is_some_and(|it| it.confirms_from_disk),
             repairs: diagnostics.repairs.lock().iter().copied().collect(),
             valid_until,

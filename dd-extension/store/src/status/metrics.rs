@@ -99,6 +99,7 @@ impl Collector for StoreMetrics {
             families.faults(&status);
             families.redis(store);
             families.redis_commands(store);
+            families.servers(store);
             families.backups(store);
             families.primary(&status);
             families.roles(&status);
@@ -607,16 +608,6 @@ impl Families {
             "Error replies to Redis clients",
             errors.map(|(code, count)| ([("code", &**code)], *count)),
         );
-        self.gauge(
-            "dd_redis_max_clients",
-            "Maximum number of Redis clients",
-            [([], details.max_clients)],
-        );
-        self.counter(
-            "dd_redis_refused_clients",
-            "Redis connections refused at the limit on clients or open files",
-            [([], details.refused_clients)],
-        );
         let uncoordinated = details.uncoordinated.iter();
         self.counter(
             "dd_redis_uncoordinated_commands",
@@ -631,6 +622,20 @@ impl Families {
                 ([("result", "miss")], counts.misses),
             ],
         );
+    }
+
+    fn servers(&mut self, store: &Store) {
+        let mut metrics = Vec::new();
+        for reporter in store.inner.diagnostics.reporters() {
+            reporter.metrics(&mut metrics);
+        }
+        for metric in metrics {
+            let kind = match metric.is_counter {
+                true => MetricType::Counter,
+                false => MetricType::Gauge,
+            };
+            self.family(metric.name, metric.help, kind, [([], metric.value)]);
+        }
     }
 
     fn backups(&mut self, store: &Store) {

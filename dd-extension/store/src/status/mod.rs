@@ -53,7 +53,7 @@ const REGION_LAG_THRESHOLD: Duration = Duration::from_secs(60);
 /// | `role`, `source`, `readers` | `member` or `reader` (a read replica); the node that a read replica replicates from, or null; the read replicas that replicate from this node |
 /// | `all_readers` | `node`, `address` and `source` of each read replica in the cluster. A read replica only knows those downstream of it |
 /// | `diverged` | `node` and `since_ms` of each peer that had a different state after the same events |
-/// | `problems` | current problems, most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`. See [`Problem`](crate::Problem) |
+/// | `problems` | current problems, most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`. See [`Problem`] |
 /// | `member_events` | recent changes in member states, newest first: `node`, `state`, `at_ms` |
 /// | `members` | for each node: `node`, `self`, `address`, `region`, `state`, `generation` (a string), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, the number of events that it is missing (`behind`, 0 if [unknown](StoreStatus::lacking)) and that this node is missing from it (`ahead`), and the replication lag in each direction (`behind_ms`, `ahead_ms`). From its [profile](NodeProfile), or null if unknown: `version`, `memory_bytes`, `memory_limit_bytes`, `redis_clients`, `history_since_ms` and `disk_fails` |
 /// | `regions` | for each remote region: `region`, its number of `members` and how many are `up`, the replication lag (`lag_ms`), whether the region is `late`, the remote member that pushes to this node (`source`, or null), and the local member that forwards the region's changes (`gateway`) |
@@ -198,8 +198,8 @@ pub struct StoreStatus {
     pub secret_file_warnings: Vec<String>,
     /// The password, token and secret files from which this node accepts two secrets.
     pub(crate) two_secrets: BTreeMap<PathBuf, TwoSecrets>,
-    /// The credentials files that have changed since this node loaded them.
-    pub(crate) changed_credentials: Vec<PathBuf>,
+    /// The problems that this node's servers report.
+    pub(crate) server_problems: Vec<Problem>,
     /// Whether this node uses [`Durability::Acknowledged`](crate::Durability::Acknowledged).
     pub(crate) acknowledges_from_disk: bool,
     /// The most recent repairs of this replica.

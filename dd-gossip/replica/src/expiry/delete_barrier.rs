@@ -3,7 +3,7 @@
 //! Merging never loses data, but a node that decides alone that a key has expired or is idle can:
 //! its clock may be wrong, it may have been paused, or other nodes may have written in the
 //! meantime. It therefore first requests the contexts of all nodes that [must
-//! answer](crate::replica::core::peer::Peer::must_answer). The responses are valid if:
+//! answer](crate::core::peer::Peer::must_answer). The responses are valid if:
 //!
 //! * The request is only a few seconds old. A process that was paused finds stale responses and
 //!   asks again.

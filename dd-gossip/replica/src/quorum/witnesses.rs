@@ -15,6 +15,7 @@ use crdt_core::holds;
 use dd_gossip_types::NodeId;
 
 use crate::core::Core;
+use crate::quorum::confirmation::has_events;
 use crate::quorum::{Confirm, Quorum};
 
 /// The witnesses of one confirmation at one time, each with the nonce of its process.
@@ -35,6 +36,7 @@ impl Quorum {
         let receivers = core.peers.other_members().filter_map(|node| {
             let process = self.counted_process(core, node, confirmation)?;
             let has_received = process.known.has_all(&confirmation.events)
+                || has_events(core, process, &confirmation.events)
                 || !holds!("witness-has-received-the-writes");
             has_received.then(|| (node.clone(), process.nonce))
         });

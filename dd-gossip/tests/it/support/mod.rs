@@ -4,9 +4,10 @@ pub(crate) mod craft;
 pub(crate) mod recording;
 
 use bytes::Bytes;
-use crdt_core::Context;
 use crdt_core::kernel::DotStore;
+use crdt_core::{Context, OrSet, PnCounter};
 use dd_gossip::Replica;
+use dd_testkit::net::Net;
 
 pub(crate) use dd_testkit::net;
 pub(crate) use net::{
@@ -30,6 +31,18 @@ pub(crate) fn visible(replica: &mut Replica) -> Visible {
         context: status.context,
         indexed: status.events_indexed,
     }
+}
+
+/// Adds `element` to the set at `key`, on the node `name`.
+pub(crate) fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
+    net.write::<OrSet<String>>(name, key, |set| {
+        set.insert(element);
+    });
+}
+
+/// Adds `by` to the key `counter`, on the node `name`.
+pub(crate) fn count(net: &mut Net, name: &str, by: i64) {
+    net.write::<PnCounter>(name, "counter", |counter| counter.add(by));
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

@@ -40,7 +40,8 @@ async fn median_time(client: &mut Connection, command: &str) -> Duration {
 
 #[test]
 fn a_write_takes_two_round_trips_and_one_fsync_even_with_a_slow_disk_or_a_member_down() {
-    let faults: [(fn(&Script), u32); 3] = [
+    type Fault = fn(&Script);
+    let faults: [(Fault, u32); 3] = [
         (|_| (), 2),
         (|it| it.crash(2), 2),
         (|it| it.hang_disk(1), 3),
@@ -54,6 +55,29 @@ fn a_write_takes_two_round_trips_and_one_fsync_even_with_a_slow_disk_or_a_member
             let limit = round_trips * ROUND_TRIP + FSYNC + ROUND_TRIP * 9 / 10;
             assert!(time >= 2 * ROUND_TRIP + FSYNC && time < limit, "{time:?}");
             cluster.repair_disk(1).await;
+        });
+    }
+}
+
+#[test]
+fn one_slow_stalled_or_full_disk_does_not_interrupt_clients_even_on_the_primary() {
+    let faults: [fn(&Script, usize); 3] =
+        [Script::slow_down_disk, Script::hang_disk, Script::fill_disk];
+    for (fault, node) in faults.into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
+        with_primary(with_fsync(3), async |cluster| {
+            slow_down(cluster, 3).await;
+            let term = cluster.primary_of(2);
+            let mut clients = join_all((0..3).map(|node| admitted(cluster, node))).await;
+            fault(cluster, node);
+            let write = format!("RPUSH jobs {}", "x".repeat(1000));
+            for length in 1..=90 {
+                let client = &mut clients[length as usize % 3];
+                let reply = timeout(2 * FSYNC + 10 * ROUND_TRIP, try_ask(client, &write)).await;
+                assert_eq!(reply.unwrap().unwrap().item(), length);
+                sleep(Duration::from_millis(500)).await;
+            }
+            assert_eq!(cluster.primary_of(2), term);
+            cluster.repair_disk(node).await;
         });
     }
 }
@@ -189,12 +213,21 @@ const READS: &str = "GET s, MGET none s, STRLEN s, GETRANGE s 0 -1, SUBSTR s 0 -
 /// Stalls all disks, runs `change` on the ordinary port of the primary, and sends each of the `reads` on
 /// a connection of its own. Returns those that are answered before a disk has the change.
 async fn early_reads<'a>(cluster: &Script, change: &str, reads: &[&'a str]) -> Vec<&'a str> {
+    early_reads_after(cluster, cluster.call(0, change), reads).await
+}
+
+/// Like [`early_reads`], for any `change`.
+async fn early_reads_after<'a>(
+    cluster: &Script,
+    change: impl Future,
+    reads: &[&'a str],
+) -> Vec<&'a str> {
     let mut clients = Vec::new();
     for _ in reads {
         clients.push(admitted(cluster, 0).await);
     }
     (0..3).for_each(|node| cluster.hang_disk(node));
-    cluster.call(0, change).await;
+    change.await;
     sleep(Duration::from_millis(10)).await;
     let asks = clients.iter_mut().zip(reads).map(async |(client, read)| {
         let reply = timeout(Duration::from_millis(500), try_ask(client, read)).await;
@@ -226,6 +259,62 @@ fn no_read_shows_a_change_before_a_majority_has_stored_it() {
             assert_eq!(early, [""; 0], "after {change}");
         });
     }
+}
+
+#[test]
+fn no_read_shows_a_change_from_a_peer_before_a_majority_has_stored_it() {
+    with_primary(with_fsync(3), async |cluster| {
+        ask(cluster, 0, KEYS).await;
+        let change = async {
+            cluster.call(1, WRITES).await;
+            sleep(Duration::from_millis(100)).await;
+        };
+        let reads: Vec<_> = READS.split(", ").collect();
+        assert_eq!(early_reads_after(cluster, change, &reads).await, [""; 0]);
+    });
+}
+
+#[test]
+fn a_popped_job_is_delivered_without_a_fence_however_many_came_before() {
+    with_primary(with_fsync(3), async |cluster| {
+        let mut worker = admitted(cluster, 0).await;
+        let name = "j".repeat(1000);
+        for _ in 0..40 {
+            worker.send(&format!("BRPOP {name} 0")).await.unwrap();
+            sleep(Duration::from_millis(1)).await;
+            (0..3).for_each(|node| cluster.hang_disk(node));
+            cluster.call(0, &format!("RPUSH {name} job")).await;
+            let reply = timeout(Duration::from_millis(50), worker.read()).await;
+            let left = cluster.call(0, &format!("LLEN {name}")).await.item();
+            assert_eq!(reply.is_ok(), left == 0);
+            join_all((0..3).map(|node| cluster.repair_disk(node))).await;
+            if reply.is_err() {
+                next(&mut worker).await.unwrap();
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+    });
+}
+
+#[test]
+fn blocked_clients_take_nothing_while_the_disks_stall() {
+    with_primary(with_fsync(3), async |cluster| {
+        let mut worker = admitted(cluster, 0).await;
+        worker
+            .send("BLMOVE jobs started LEFT RIGHT 0")
+            .await
+            .unwrap();
+        sleep(Duration::from_millis(100)).await;
+        (0..3).for_each(|node| cluster.hang_disk(node));
+        let mut writer = cluster.connect_to_primary_port(0);
+        writer.send("SET key 1").await.unwrap();
+        sleep(Duration::from_millis(500)).await;
+        cluster.call(0, "RPUSH jobs job").await;
+        sleep(Duration::from_millis(500)).await;
+        assert_eq!(cluster.call(0, "LLEN jobs").await.item(), 1);
+        join_all((0..3).map(|node| cluster.repair_disk(node))).await;
+        assert_eq!(next(&mut worker).await.unwrap().text(), "job");
+    });
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Enrolment: lets a node obtain a certificate with a join token.
 //!
-//! The holder of the [`Authority`](crate::Authority) creates a [`JoinToken`] and runs an
+//! The holder of the [`Authority`](crate::Authority) creates a
+//! [`JoinToken`](crate::JoinToken) and runs an
 //! [`Enrolment`] service on a dedicated address. A node passes the token and that address to
 //! [`Identity::enrol`](crate::Identity::enrol), which generates a key. The private key never leaves
 //! the node.

@@ -1,6 +1,7 @@
 //! Executes `XREAD` and `XREADGROUP`: finds the entries after a position, and tracks the progress
 //! of clients and consumer groups.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -75,7 +76,7 @@ pub struct StreamRead {
 
 /// Returns the position just before the last ID of `stream`.
 fn before_last(stream: &RedisStreamView<'_>) -> Result<Position, ErrorReply> {
-    let (last, _) = stream.end()?;
+    let last = stream.tails()?.last_id();
     Ok(Position::after(Id(last.0.saturating_sub(1))))
 }
 
@@ -147,9 +148,9 @@ impl StreamRead {
         for (name, start) in names.iter().zip(&self.starts) {
             let stream = r.view::<RedisStream>(name)?;
             let (position, from) = match start {
-                Start::Exact(position, from) => (position.clone(), *from),
-                Start::After(id) => (Position::after(*id), Some(*id)),
-                Start::Last => (before_last(&stream)?, None),
+                Start::Exact(position, from) => (Cow::Borrowed(position), *from),
+                Start::After(id) => (Cow::Owned(Position::after(*id)), Some(*id)),
+                Start::Last => (Cow::Owned(before_last(&stream)?), None),
                 // Skip the stream: a non-blocking read finds nothing after the newest entry.
                 Start::Newest | Start::New => continue,
             };
@@ -172,7 +173,8 @@ impl StreamRead {
         // Only advance the read positions if the whole reply was written. Otherwise a retry would
         // skip entries that arrived late from other nodes.
         reply.take_refusal()?;
-        for (name, stream, mut position, from, entries) in found {
+        for (name, stream, position, from, entries) in found {
+            let mut position = position.into_owned();
             position.advance(&stream, &entries, &horizon)?;
             let last = entries.last().map_or(Id::default(), |entry| entry.id);
             let key = r.key(name);
@@ -219,40 +221,39 @@ impl StreamRead {
                     "NOGROUP No such key '{name}' or consumer group '{group}' in XREADGROUP with GROUP option"
                 ))
             })?;
-            let has_any = match start {
-                Start::New => {
-                    stream
-                        .entries()
-                        .deliverable(&group.position()?, &w.read().horizon())
-                        .count_left()
-                        > 0
-                }
-                _ => true,
-            };
+            let position = matches!(start, Start::New).then(|| group.position());
+            let position = position.transpose()?;
+            let has_any = position.as_ref().is_none_or(|position| {
+                let entries = stream.entries().deliverable(position, &w.read().horizon());
+                entries.count_left() > 0
+            });
             member.touch(w, name, false)?;
             if has_any {
-                found.push((name, start));
+                // A request can name a stream twice, so only the first position stays current.
+                found.push((name, start, position.filter(|_| found.is_empty())));
             }
         }
         if found.is_empty() {
             return Ok(false);
         }
         reply_streams_header(found.len(), reply);
-        for (name, start) in found {
+        for (name, start, position) in found {
             match start {
                 Start::After(id) => self.redeliver(w, name, member, *id, reply)?,
-                _ => self.deliver_new(w, name, member, reply)?,
+                _ => self.deliver_new(w, name, member, position, reply)?,
             }
         }
         Ok(true)
     }
 
-    /// Delivers entries that no consumer in the group has received yet.
+    /// Delivers entries that no consumer in the group has received yet. `position` is the group's, if
+    /// the caller has read it.
     fn deliver_new(
         &self,
         w: &mut Writer<'_, '_>,
         name: &[u8],
         member: &Consumer,
+        position: Option<Position>,
         reply: &mut Reply,
     ) -> CommandResult {
         let Some((stream, group)) = group_of(w.read(), name, &member.group) else {
@@ -260,7 +261,7 @@ impl StreamRead {
         };
         let mut horizon = w.read().horizon();
         horizon.may_lack_logs = w.tx.is_syncing();
-        let before = group.position()?;
+        let before = position.map_or_else(|| group.position(), Ok)?;
         let entries = stream.entries().deliverable(&before, &horizon);
         let count = if member.acknowledges {
             self.count.min(pending_capacity(&group)?)

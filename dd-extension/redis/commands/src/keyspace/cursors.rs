@@ -12,6 +12,11 @@ use parking_lot::Mutex;
 /// Maximum number of open scans per client. Beyond it, the client's oldest cursors are evicted.
 pub const MAX_SCANS: usize = 1024;
 
+/// Maximum size in bytes of the cursors of closed connections. Used cursors get a quarter as much.
+pub const MAX_CURSOR_BYTES: usize = 16 * 1024 * 1024;
+/// Estimated size of a cursor in bytes, without its name.
+const CURSOR_BYTES: usize = 256;
+
 /// The quota that a cursor counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
@@ -28,11 +33,12 @@ enum Owner {
 impl Owner {
     /// Returns the maximum number of cursors, and the maximum total size of their names in bytes.
     /// The newest cursor is always kept, however long its name is.
-    fn quota(self) -> (usize, usize) {
+    /// `shared` is the size of the quota of closed connections.
+    fn quota(self, shared: usize) -> (usize, usize) {
         match self {
             Self::Client(_) => (MAX_SCANS, 64 * 1024),
-            Self::Closed => (64 * MAX_SCANS, 16 * 1024 * 1024),
-            Self::Used => (16 * MAX_SCANS, 4 * 1024 * 1024),
+            Self::Closed => (shared / CURSOR_BYTES, shared),
+            Self::Used => (shared / 4 / CURSOR_BYTES, shared / 4),
         }
     }
 }
@@ -45,6 +51,7 @@ struct ScanPositions {
     by_owner: BTreeMap<Owner, Owned>,
     /// A sequence number, incremented whenever a cursor is assigned to an owner.
     sequence: u64,
+    max_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -84,7 +91,7 @@ impl ScanPositions {
                 resume,
             },
         );
-        let (max, bytes) = owner.quota();
+        let (max, bytes) = owner.quota(self.max_bytes);
         while let Some(owned) = self.by_owner.get(&owner)
             && (owned.cursors.len() > max || owned.bytes > bytes && owned.cursors.len() > 1)
             && let Some((_, oldest)) = owned.cursors.first_key_value()
@@ -120,21 +127,22 @@ impl ScanPositions {
 #[derive(Clone, Debug)]
 pub struct Scans(Arc<Mutex<ScanPositions>>);
 
-impl Default for Scans {
+impl Scans {
+    /// Creates a table that keeps `max_bytes` of the cursors of closed connections.
+    ///
     /// Starts at a random cursor number, so that a cursor from another node or an earlier process
     /// is not mistaken for one of ours. The start is limited to 52 bits, so that JavaScript can
     /// represent cursors exactly.
-    fn default() -> Self {
+    pub fn new(max_bytes: usize) -> Self {
         let last = dd_store::host::random().unwrap_or_default() >> 12;
         let positions = ScanPositions {
             last,
+            max_bytes,
             ..ScanPositions::default()
         };
         Self(Arc::new(Mutex::new(positions)))
     }
-}
 
-impl Scans {
     /// Returns the cursor handle for the new client `id`.
     pub fn of_client(&self, id: u64) -> Cursors {
         Cursors {
@@ -212,7 +220,7 @@ mod tests {
 
     #[test]
     fn cursor_survives_many_other_scans() {
-        let scans = Scans::default();
+        let scans = Scans::new(MAX_CURSOR_BYTES);
         let [slow, busy, shared] = [1, 2, 3].map(|id| scans.of_client(id));
         assert_eq!(slow.resume_after(b"0"), Ok(None));
         assert!(slow.resume_after(b"x").is_err());
@@ -237,7 +245,7 @@ mod tests {
 
     #[test]
     fn cursor_survives_a_reconnect() {
-        let scans = Scans::default();
+        let scans = Scans::new(MAX_CURSOR_BYTES);
         let cursor = scans.of_client(1).after(b"a");
         for _ in 0..100_000 {
             let busy = scans.of_client(2);
@@ -249,11 +257,11 @@ mod tests {
 
     #[test]
     fn cursor_quotas_are_enforced() {
-        let scans = Scans::default();
+        let scans = Scans::new(MAX_CURSOR_BYTES);
         let client = scans.of_client(1);
         let all: Vec<u64> = (0..=MAX_SCANS).map(|_| client.after(b"a")).collect();
         assert!(!is_valid(&client, all[0]) && is_valid(&client, all[1]));
-        let long = vec![0; Owner::Client(1).quota().1 + 1];
+        let long = vec![0; Owner::Client(1).quota(0).1 + 1];
         let [one, other] = [client.after(&long), client.after(&long)];
         assert!(!is_valid(&client, one) && is_valid(&client, other));
         drop(client);

@@ -14,8 +14,8 @@ use dd_redis_types::stream::{Id, Position};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Maximum estimated size of a node's table of stream positions, in bytes. The oldest positions
-/// are dropped first.
+/// Maximum estimated size of a node's table of stream positions, in bytes. It is also
+/// limited to a thirty-second of the memory limit. The oldest positions are dropped first.
 pub const MAX_POSITION_BYTES: usize = 16 * 1024 * 1024;
 /// Estimated size of a table slot in bytes, excluding the stream name and the position's IDs and ID
 /// ranges.
@@ -39,6 +39,7 @@ struct Table {
     /// The keys of `slots`, oldest first.
     order: VecDeque<Key>,
     bytes: usize,
+    max_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -55,6 +56,14 @@ struct Slot {
 }
 
 impl RecentPositions {
+    /// Creates a table that holds about `max_bytes` at most.
+    pub fn new(max_bytes: usize) -> Self {
+        Self(Mutex::new(Table {
+            max_bytes,
+            ..Table::default()
+        }))
+    }
+
     /// Returns the position of a reader that continues from `id` in the stream `name`.
     pub(crate) fn after(&self, name: &[u8], id: Id) -> Position {
         // Always deliver the entries above `id`, because the client may be a new reader and not the
@@ -80,7 +89,7 @@ impl RecentPositions {
         if position.last() != last {
             table.merge((name, position.last()), position, false);
         }
-        while table.bytes > MAX_POSITION_BYTES
+        while table.bytes > table.max_bytes
             && let Some(key) = table.order.pop_front()
         {
             if let Some(slot) = table.slots.remove(&key) {
@@ -128,8 +137,8 @@ mod tests {
 
     #[test]
     fn the_oldest_positions_are_dropped_at_the_limit() {
-        let (table, position) = (RecentPositions::default(), Position::after(Id(1)));
-        let fitting = (MAX_POSITION_BYTES / (SLOT_BYTES + 8)) as u64;
+        let (table, position) = (RecentPositions::new(100_000), Position::after(Id(1)));
+        let fitting = (100_000 / (SLOT_BYTES + 8)) as u64;
         let record = |stream: u64| table.record(&stream.to_be_bytes(), None, Id(1), &position);
         let is_kept = |stream: u64| {
             table
@@ -146,7 +155,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_reader_that_never_returns_stops_causing_repeats() {
-        let table = RecentPositions::default();
+        let table = RecentPositions::new(MAX_POSITION_BYTES);
         let [slow, fast] = [Id(1), Id(9)].map(Position::after);
         table.record(b"s", None, Id(9), &slow);
         table.record(b"s", None, Id(9), &fast);

@@ -1,54 +1,43 @@
-//! A fast path for appending to a stream, which reads the stream's metadata only once.
+//! A fast path for appending to a stream, which decodes only the newest entry. A stream has one log for
+//! every process that has an entry in it, so all other logs must cost as little as possible.
 
 use crdt_core::{Context, PayloadError, ReplicaId};
 
-use super::{Entry, Id, RedisStreamEdit, RedisStreamView, found};
+use super::{Entry, Found, Id, RedisStreamEdit, RedisStreamView};
 use crate::Blob;
 
-/// The last entry and the writer of each of a stream's logs. The default describes a new stream.
+/// What an append needs to know about the ends of a stream's logs. The default describes a new stream.
 #[derive(Clone, Debug, Default)]
 pub struct Tails {
-    logs: Vec<Tail>,
-    writers: Vec<(u64, ReplicaId)>,
+    newest: Tail,
+    /// The writer of the log of `newest`, if the stream records no other writer.
+    only_writer: Option<ReplicaId>,
+    /// The writers of the logs that have no entries left.
+    of_empty_logs: Vec<ReplicaId>,
 }
 
-/// The last entry that was ever added to a log.
-#[derive(Clone, Copy, Debug)]
+/// The last entry that was ever added to a log. Its `number` is 0 if there is none.
+#[derive(Clone, Copy, Debug, Default)]
 struct Tail {
     log: u64,
     id: Id,
     number: u64,
-    /// Whether the log has any entries left.
-    has_entries: bool,
 }
 
 impl Tails {
     /// Returns the greatest ID ever added.
     pub fn last_id(&self) -> Id {
-        let ids = self.logs.iter().map(|tail| tail.id);
-        ids.max().unwrap_or_default()
+        self.newest.id
     }
 
     /// Returns true if the stream has any [finished logs](RedisStreamView::finished_logs).
     pub fn has_finished_log(&self, context: &Context) -> bool {
-        self.writers.iter().any(|(log, writer)| {
-            !self.of(*log).is_some_and(|tail| tail.has_entries) && context.is_sealed(*writer)
-        })
+        (self.of_empty_logs.iter()).any(|writer| context.is_sealed(*writer))
     }
 
-    fn of(&self, log: u64) -> Option<&Tail> {
-        self.logs.iter().find(|tail| tail.log == log)
-    }
-
-    /// Returns the log that [`claim_log`](RedisStreamEdit::claim_log) would choose for `replica`,
-    /// or `None` if `replica` would first have to be recorded as the log's writer.
-    fn claimed_by(&self, replica: ReplicaId) -> Option<u64> {
-        let node = replica.node();
-        if self.of(node).is_some_and(|tail| tail.number > 0) {
-            return Some(node);
-        }
-        let (log, writer) = self.writers.iter().find(|(_, by)| by.node() == node)?;
-        (*writer == replica).then_some(*log)
+    /// Returns true if `replica` has [claimed](RedisStreamEdit::claim_log) the log of the newest entry.
+    fn is_claimed_by(&self, replica: ReplicaId) -> bool {
+        self.newest.log == replica.node() || self.only_writer == Some(replica)
     }
 }
 
@@ -57,40 +46,55 @@ impl RedisStreamView<'_> {
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if the last entry of a log is malformed.
+    /// [`PayloadError`] if the newest entry is malformed.
     pub fn tails(&self) -> Result<Tails, PayloadError> {
-        let removed = self.ends().iter().filter_map(|(log, end)| {
-            let (id, number) = end.get()?;
-            Some(Tail {
-                log,
-                id: Id(id),
-                number,
-                has_entries: false,
-            })
-        });
-        let mut logs: Vec<Tail> = removed.collect();
-        for (log, entries) in self.entries().logs() {
-            let Some(last) = entries.last().and_then(|entry| found(log, entry)) else {
-                continue;
-            };
-            let stored = Tail {
-                log,
-                id: last.id,
-                number: last.number()?,
-                has_entries: true,
-            };
-            match logs.iter_mut().find(|tail| tail.log == log) {
-                Some(tail) if tail.id >= stored.id => tail.has_entries = true,
-                Some(tail) => *tail = stored,
-                None => logs.push(stored),
+        let (mut stored, mut of_empty_logs) = (None, Vec::new());
+        let mut writers = self.writers().keys().peekable();
+        for last in self.entries().last_entries() {
+            // Both are sorted by log.
+            while let Some(log) = writers.next_if(|log| *log <= last.node) {
+                if log != last.node {
+                    of_empty_logs.extend(self.writer_of(log));
+                }
+            }
+            if stored.as_ref().is_none_or(|it: &Found<'_>| it.id < last.id) {
+                stored = Some(last);
             }
         }
-        let writers = self.writers().iter().filter_map(|(log, writer)| {
-            let (node, incarnation) = writer.get()?;
-            Some((log, ReplicaId::new(node, incarnation)))
+        of_empty_logs.extend(writers.filter_map(|log| self.writer_of(log)));
+        let mut newest = self.newest_removed();
+        if let Some(stored) = stored.filter(|it| it.id > newest.id) {
+            newest = Tail {
+                log: stored.node,
+                id: stored.id,
+                number: stored.number()?,
+            };
+        }
+        let has_one_writer = self.writers().len() == 1;
+        Ok(Tails {
+            newest,
+            only_writer: has_one_writer.then(|| self.writer_of(newest.log)).flatten(),
+            of_empty_logs,
+        })
+    }
+
+    /// Returns the greatest ID of the logs whose last entry has been removed.
+    pub(super) fn last_removed_id(&self) -> Id {
+        self.newest_removed().id
+    }
+
+    fn newest_removed(&self) -> Tail {
+        let removed = self.ends().iter().filter_map(|(log, end)| {
+            let (id, number) = end.get()?;
+            let id = Id(id);
+            Some(Tail { log, id, number })
         });
-        let writers = writers.collect();
-        Ok(Tails { logs, writers })
+        removed.max_by_key(|tail| tail.id).unwrap_or_default()
+    }
+
+    fn writer_of(&self, log: u64) -> Option<ReplicaId> {
+        let (node, incarnation) = self.writers().get(&log)?.get()?;
+        Some(ReplicaId::new(node, incarnation))
     }
 }
 
@@ -108,12 +112,14 @@ impl RedisStreamEdit<'_> {
         id: Id,
         fields: Vec<Blob>,
     ) -> Result<(), PayloadError> {
-        let mut entries = self.entries();
-        let known = log.or_else(|| tails.claimed_by(entries.0.replica()));
-        let tail = known.and_then(|log| tails.of(log));
-        if let Some(tail) = tail.filter(|tail| tail.number > 0) {
-            let number = tail.number + 1;
-            entries.put(tail.log, id, &Entry { number, fields });
+        let (mut entries, newest) = (self.entries(), tails.newest);
+        let is_newest = match log {
+            Some(log) => log == newest.log,
+            None => tails.is_claimed_by(entries.0.replica()),
+        };
+        if is_newest && newest.number > 0 {
+            let number = newest.number + 1;
+            entries.put(newest.log, id, &Entry { number, fields });
             return Ok(());
         }
         let log = log.map_or_else(|| self.claim_log(), Ok)?;

@@ -5,14 +5,13 @@
 //! can still be filled later.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{Context, PayloadError, ReplicaId};
 
 use super::{
-    Entries, Epoch, Found, Had, Id, LogsView, Part, RedisStreamView, StreamGroupEdit,
-    StreamGroupView, below, found,
+    Entries, Epoch, Found, Had, Id, LogsView, RedisStreamView, StreamGroupEdit, StreamGroupView,
+    below, found, through,
 };
 
 /// Decides which entries can be delivered to readers.
@@ -30,6 +29,10 @@ pub struct Horizon<'a> {
 }
 
 impl Horizon<'_> {
+    fn has_gaps(&self) -> bool {
+        self.context.iter().any(|(_, seen)| seen.gaps() > 0)
+    }
+
     /// Counts the leading entries of one writer's `log` for which all earlier events of that writer
     /// have arrived.
     fn gapless_len(&self, log: ChildrenRef<'_>) -> usize {
@@ -131,29 +134,25 @@ impl Position {
         delivered: &[Found<'_>],
         horizon: &Horizon<'_>,
     ) -> Result<(), PayloadError> {
-        for (key, log) in stream.entries().logs() {
-            let mut entries = delivered
-                .iter()
-                .filter(|entry| entry.node == key)
-                .peekable();
-            if entries.peek().is_none() {
-                continue;
-            }
-            let beyond = log.nth(horizon.gapless_len(log));
-            let gap = beyond.and_then(|entry| found(key, entry));
-            for entry in entries {
-                if gap.is_some_and(|gap| entry.id >= gap.id) {
-                    self.record_ahead(log, entry)?;
-                } else {
-                    self.had.note(entry);
-                }
+        // The ID of the first entry beyond a gap, in each log that has delivered an entry.
+        let mut gaps = BTreeMap::new();
+        for entry in delivered {
+            let log = || stream.entries().log(entry.node);
+            let gap = gaps.entry(entry.node).or_insert_with(|| {
+                let log = log()?;
+                Some(found(entry.node, log.nth(horizon.gapless_len(log))?)?.id)
+            });
+            match gap.filter(|gap| entry.id >= *gap).and_then(|_| log()) {
+                Some(log) => self.record_ahead(log, entry)?,
+                None => self.had.note(entry),
             }
         }
         self.ahead
             .retain(|(log, _), last| *last > self.had.of(*log));
         // Forget the logs that the stream no longer has, but not during a sync, when a log may
-        // simply not have arrived yet.
-        if !horizon.may_lack_logs && horizon.context.iter().all(|(_, seen)| seen.gaps() == 0) {
+        // simply not have arrived yet. Searching for them is only worthwhile if there are spare records.
+        let has_spare = self.records() > stream.entries().log_count();
+        if has_spare && !horizon.may_lack_logs && !horizon.has_gaps() {
             let last = self.last();
             let is_needed = |log: u64, id: Id| id == last || stream.has_log(log);
             self.had.of_nodes.retain(|log, id| is_needed(*log, *id));
@@ -191,12 +190,6 @@ impl Position {
     }
 }
 
-/// Counts the entries of `log` up to and including `id`.
-fn through(log: ChildrenRef<'_>, id: Id) -> usize {
-    let next = id.0.checked_add(1);
-    next.map_or(log.len(), |next| below(log, next))
-}
-
 impl<'a> LogsView<'a> {
     /// Returns the entries that a reader at `position` has not received, including those held back
     /// by a gap.
@@ -214,28 +207,23 @@ impl<'a> LogsView<'a> {
         position: &Position,
         len: impl Fn(ChildrenRef<'a>) -> usize,
     ) -> Entries<'a> {
-        let mut parts = Vec::new();
+        let mut entries = Entries(Vec::new());
         for (node, log) in self.logs() {
-            let mut add = |left: Range<usize>| {
-                if !left.is_empty() {
-                    parts.push(Part {
-                        node,
-                        log,
-                        left,
-                        first: None,
-                        last: None,
-                    });
-                }
-            };
+            let had = position.had.of(node);
+            // Most logs are those of earlier processes, and were read long ago.
+            let last = log.last().and_then(|last| found(node, last));
+            if last.is_none_or(|last| last.id <= had) {
+                continue;
+            }
             let end = len(log);
-            let mut start = through(log, position.had.of(node));
+            let mut start = through(log, had);
             for (first, last) in position.ranges(node) {
-                add(start..below(log, first.0).min(end));
+                entries.add(node, log, start..below(log, first.0).min(end));
                 start = start.max(through(log, last));
             }
-            add(start..end);
+            entries.add(node, log, start..end);
         }
-        Entries(parts)
+        entries
     }
 }
 
@@ -247,10 +235,13 @@ impl RedisStreamView<'_> {
     ///
     /// [`PayloadError`] if an entry is malformed.
     pub fn end_position(&self, horizon: &Horizon<'_>) -> Result<Position, PayloadError> {
-        let mut position = Position {
-            started_at: Some(self.end()?.0),
-            ..Position::default()
-        };
+        let mut position = Position::default();
+        let last = self.entries().last_entries();
+        position.had.of_nodes = last.map(|last| (last.node, last.id)).collect();
+        position.started_at = Some(position.had.last().max(self.last_removed_id()));
+        if !horizon.has_gaps() {
+            return Ok(position);
+        }
         for (key, log) in self.entries().logs() {
             let entry = |index| found(key, log.nth(index)?);
             let gapless = horizon.gapless_len(log);
@@ -343,25 +334,23 @@ impl StreamGroupEdit<'_> {
     /// start positions older than `epoch`.
     fn store(&mut self, epoch: Epoch, from: &Position, to: &Position) {
         let logs = &to.had.of_nodes;
-        let has_moved = |log: &u64| from.had.of_nodes.get(log) != logs.get(log);
+        let (moved, dropped) = from.had.changes_to(&to.had);
         let marks = self.view().marks().keys();
         let stale: Vec<_> = marks
-            .filter(|(of, log)| *of < epoch && (has_moved(log) || !logs.contains_key(log)))
+            .take_while(|(of, _)| *of < epoch)
+            .filter(|(_, log)| {
+                from.had.of_nodes.get(log) != logs.get(log) || !logs.contains_key(log)
+            })
             .collect();
         for mark in stale {
             self.marks().remove(&mark);
             self.passed().remove(&mark.1);
         }
-        for log in from
-            .had
-            .of_nodes
-            .keys()
-            .filter(|log| !logs.contains_key(log))
-        {
+        for log in &dropped {
             self.marks().remove(&(epoch, *log));
             self.passed().remove(log);
         }
-        for (log, id) in logs.iter().filter(|(log, _)| has_moved(log)) {
+        for (log, id) in &moved {
             self.marks().entry(&(epoch, *log)).ensure(&id.0);
             self.passed().entry(log).ensure(&id.0);
         }

@@ -12,10 +12,13 @@ impl RedisStreamView<'_> {
     /// Returns the per-writer logs that are empty and can never have entries again, so that their
     /// metadata can be dropped. Each item is a log's key and the node that wrote the log.
     pub fn finished_logs(&self, context: &Context) -> Vec<(u64, u64)> {
+        // Both are sorted by log.
+        let mut filled = self.entries().logs().map(|(log, _)| log).peekable();
         let finished = self.writers().iter().filter_map(|(log, writer)| {
-            let (node, incarnation) = writer.get()?;
-            let is_finished = context.is_sealed(ReplicaId::new(node, incarnation))
-                && self.entries().last_of(log).is_none();
+            while filled.next_if(|it| *it < log).is_some() {}
+            let writer = (filled.peek() != Some(&log)).then_some(writer);
+            let (node, incarnation) = writer?.get()?;
+            let is_finished = context.is_sealed(ReplicaId::new(node, incarnation));
             is_finished.then_some((log, node))
         });
         finished.collect()

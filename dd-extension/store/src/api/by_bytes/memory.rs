@@ -60,6 +60,17 @@ impl ByteStore {
         self.0.inner.memory.data_limit()
     }
 
+    /// Returns the size in bytes for a server's table that needs `max` at most: a thirty-second of the
+    /// [data limit](Self::data_limit), if that is less.
+    #[doc(hidden)]
+    pub fn table_size(&self, max: usize) -> usize {
+        const LIMIT_DIVISOR: u64 = 32;
+        const MIN_TABLE_SIZE: usize = 64 * 1024;
+        let share = self.data_limit().map(|limit| limit / LIMIT_DIVISOR);
+        let share = share.and_then(|share| usize::try_from(share).ok());
+        share.map_or(max, |share| share.max(MIN_TABLE_SIZE).min(max))
+    }
+
     /// Returns true if the store evicts keys, and its process is so large that it may lower its
     /// eviction target.
     #[doc(hidden)]

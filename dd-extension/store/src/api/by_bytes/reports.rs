@@ -1,6 +1,6 @@
 //! What the store tells a server about the node, and what a server adds to the store's status.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Weak};
 
@@ -11,6 +11,7 @@ use crate::error::StoreError;
 use crate::state::diagnostics::{Contribution, Number, TwoSecrets};
 use crate::state::disk::DiskStatus;
 use crate::state::redis_stats::RedisStats;
+use crate::state::reporters::Reporter;
 
 /// The state of the node and its cluster.
 impl ByteStore {
@@ -134,6 +135,14 @@ impl ByteStore {
 
 /// Additions to the status and metrics.
 impl ByteStore {
+    /// Includes the problems and metrics of `reporter` in the store's, until the caller drops it.
+    #[doc(hidden)]
+    pub fn add_reporter(&self, reporter: &Arc<impl Reporter + 'static>) {
+        let mut reporters = self.0.inner.diagnostics.reporters.lock();
+        reporters.retain(|it| it.strong_count() > 0);
+        reporters.push(Arc::downgrade(reporter) as _);
+    }
+
     /// Includes the statistics of `server` in the status and metrics, until the caller drops it.
     #[doc(hidden)]
     pub fn report_redis(&self, server: &Arc<impl RedisStats + 'static>) {
@@ -171,13 +180,6 @@ impl ByteStore {
             Some(secrets) => files.insert(path.to_owned(), secrets),
             None => files.remove(path),
         };
-    }
-
-    /// Reports the credentials `files` that have changed since the node loaded them, replacing the
-    /// previous list.
-    #[doc(hidden)]
-    pub fn set_changed_credentials(&self, files: Vec<PathBuf>) {
-        *self.0.inner.diagnostics.changed_credentials.lock() = files;
     }
 
     /// Publishes the expiry time of the Redis server's certificate in the metrics.

@@ -2,7 +2,6 @@
 
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
-use crate::by_bytes::ClientLimit;
 
 impl Diagnosis<'_> {
     pub(super) fn check_redis_certificate(&mut self) {
@@ -24,25 +23,6 @@ impl Diagnosis<'_> {
         let text = format!("the Redis certificate of {local} {how}");
         let remedy = "Replace its certificate and key files. The node loads them within seconds";
         self.report(kind, text, remedy).node = Some(local.clone());
-    }
-
-    pub(super) fn check_redis_clients(&mut self) {
-        let (limit, remedy) = match self.status.redis.and_then(|it| it.reached_limit) {
-            None => return,
-            Some(ClientLimit::Clients(max)) => (
-                format!("{max} clients"),
-                "Look for leaked connections with CLIENT LIST, or restart the node with a higher \
-                 --redis-max-clients (`RedisConfig::clients` in Rust)",
-            ),
-            Some(ClientLimit::OpenFiles) => (
-                "open files".to_owned(),
-                "Restart the node with a higher limit: LimitNOFILE in systemd, or `ulimit -n` in a \
-                 shell",
-            ),
-        };
-        let local = self.local();
-        let text = format!("{local} has recently refused Redis clients at its limit of {limit}");
-        self.report(ProblemKind::ClientsRefused, text, remedy).node = Some(local.clone());
     }
 
     pub(super) fn check_redis_access(&mut self) {

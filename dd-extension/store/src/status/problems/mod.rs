@@ -46,6 +46,19 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Creates a problem of `node`, for a [`Reporter`](crate::by_bytes::Reporter).
+    #[doc(hidden)]
+    pub fn of_node(node: &NodeId, kind: ProblemKind, text: String, remedy: &str) -> Self {
+        Self {
+            kind,
+            node: Some(node.clone()),
+            since: None,
+            text,
+            remedy: remedy.to_owned(),
+            command: None,
+        }
+    }
+
     /// Returns the problem's severity.
     pub fn severity(&self) -> Severity {
         self.kind.severity()
@@ -80,7 +93,7 @@ impl StoreStatus {
         let mut diagnosis = Diagnosis {
             status: self,
             now: SystemTime::now(),
-            found: Vec::new(),
+            found: self.server_problems.clone(),
         };
         diagnosis.check_data();
         diagnosis.check_foreign_data();
@@ -92,7 +105,6 @@ impl StoreStatus {
         diagnosis.check_primary();
         diagnosis.check_roles();
         diagnosis.check_redis_access();
-        diagnosis.check_redis_clients();
         diagnosis.check_redis_certificate();
         diagnosis.check_settings();
         diagnosis.check_modes();

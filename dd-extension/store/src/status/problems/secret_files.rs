@@ -5,15 +5,6 @@ use super::{Diagnosis, ProblemKind};
 impl Diagnosis<'_> {
     pub(super) fn check_secret_files(&mut self) {
         let (status, local) = (self.status, self.local());
-        for path in &status.changed_credentials {
-            let problem = self.report(
-                ProblemKind::CredentialsNotReloaded,
-                format!("{} has changed since {local} loaded it", path.display()),
-                "Whoever was removed from the file keeps their access until you reload it",
-            );
-            problem.node = Some(local.clone());
-            problem.command = Some("dd-node renew".to_owned());
-        }
         for warning in &status.secret_file_warnings {
             let remedy = "Keep only secrets in that file, each on one line with nothing around it \
                 and none starting with #, and reload it";

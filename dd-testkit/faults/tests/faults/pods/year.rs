@@ -61,10 +61,10 @@ async fn serve(store: Store, began: Instant, log: Arc<Mutex<Log>>) {
     };
     loop {
         let second = began.elapsed().as_secs();
-        let session = SESSIONS.key(&format!("{}/{second}", store.node()));
+        let session = SESSIONS.key(format!("{}/{second}", store.node()));
         let value = "x".repeat([100, 400, 4000][second as usize % 3]);
         let written = store.update_with_ttl(&session, TTL, |it| it.set(value.as_str()));
-        let quota = QUOTAS.key(&(second / 5).to_string());
+        let quota = QUOTAS.key((second / 5).to_string());
         let counted = store.update_with_ttl(&quota, TTL, |it| it.add(1));
         if written.is_err() || counted.is_err() {
             return; // The store has stopped.
@@ -81,11 +81,12 @@ async fn serve(store: Store, began: Instant, log: Arc<Mutex<Log>>) {
 async fn lead(store: Store, log: Arc<Mutex<Log>>) {
     while let Ok(leader) = SCHEDULER.campaign(&store).await {
         while leader.confirm().await.is_ok() {
-            let mut log = log.lock();
-            if let Some(previous) = log.led_at.replace(Instant::now()) {
-                log.longest_vacancy = log.longest_vacancy.max(previous.elapsed());
+            {
+                let mut log = log.lock();
+                if let Some(previous) = log.led_at.replace(Instant::now()) {
+                    log.longest_vacancy = log.longest_vacancy.max(previous.elapsed());
+                }
             }
-            drop(log);
             wait(2).await;
         }
     }

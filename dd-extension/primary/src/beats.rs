@@ -1,22 +1,18 @@
-//! The primary's end of the links: which forwarders have beaten in this term, and when.
+//! Records which forwarders have beaten in this term, and when.
 //!
 //! A forwarder that has never beaten runs an older version, so nothing here applies to it. Plain
 //! links are not authenticated, so we keep state only for the names of members, and a closed link
 //! means nothing.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_store::{Member, MemberState, NodeId, PrimaryOutage, Store};
+use dd_store::{Member, MemberState, NodeId, Store};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::header::Header;
-use crate::candidate::Candidate;
 use crate::{Closed, POLL_INTERVAL};
 
 /// The beat of a forwarder that serves its clients.
@@ -24,9 +20,9 @@ pub(crate) const SERVING: u8 = 0x01;
 /// The beat of a forwarder that is about to close its connections.
 pub(crate) const STOPPING: u8 = 0x02;
 /// Added to an echo on a secure link until the first fence of the term has passed.
-pub(super) const STARTING: u8 = 0x10;
+pub(crate) const STARTING: u8 = 0x10;
 /// Added to an echo on a secure link while no majority confirms the primary.
-pub(super) const UNCONFIRMED: u8 = 0x20;
+pub(crate) const UNCONFIRMED: u8 = 0x20;
 /// Interval between the beats of a forwarder that has clients.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// Age of a forwarder's last beat at which its clients stop receiving elements.
@@ -52,41 +48,28 @@ struct Beat {
 }
 
 impl Beats {
-    /// Records and echoes the beats on `link`, until it fails or its node opens another.
-    pub(super) async fn echo(
+    /// Registers a link of the member `node`. The result completes when that node opens another.
+    pub(crate) fn open_link(
         &self,
-        candidate: &Candidate,
-        header: &Header,
-        link: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    ) -> io::Result<()> {
-        let (store, node) = (&candidate.store, &header.forwarder);
+        store: &Store,
+        node: &NodeId,
+    ) -> Result<oneshot::Receiver<()>, Closed> {
         generation_of(store, node)?;
         let (sender, is_replaced) = oneshot::channel();
         self.links.lock().insert(node.clone(), sender);
-        let echo = async {
-            loop {
-                let byte = link.read_u8().await?;
-                let beat = Beat {
-                    at: Instant::now(),
-                    is_stopping: byte == STOPPING,
-                    generation: generation_of(store, node)?,
-                    silence: Duration::ZERO,
-                };
-                self.latest.lock().insert(node.clone(), beat);
-                let state = match &candidate.status.lock().outage {
-                    Some((PrimaryOutage::Unconfirmed, _)) if header.is_authenticated => UNCONFIRMED,
-                    Some(_) if header.is_authenticated => STARTING,
-                    _ => 0,
-                };
-                link.write_u8(byte | state).await?;
-                link.flush().await?;
-            }
+        Ok(is_replaced)
+    }
+
+    /// Records the beat `byte` of the member `node`.
+    pub(crate) fn record(&self, store: &Store, node: &NodeId, byte: u8) -> Result<(), Closed> {
+        let beat = Beat {
+            at: Instant::now(),
+            is_stopping: byte == STOPPING,
+            generation: generation_of(store, node)?,
+            silence: Duration::ZERO,
         };
-        tokio::select! {
-            biased;
-            _ = is_replaced => Ok(()),
-            result = echo => result,
-        }
+        self.latest.lock().insert(node.clone(), beat);
+        Ok(())
     }
 
     /// Returns `true` if a reply that we send to `forwarder` now will probably reach its client.
