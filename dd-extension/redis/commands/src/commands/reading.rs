@@ -97,11 +97,13 @@ fn reply_streams_header(streams: usize, reply: &mut Reply) {
 }
 
 impl StreamRead {
-    /// Resolves `$` and the IDs given to `XREAD` into exact positions.
+    /// Resolves `$` and the IDs given to `XREAD` into exact positions. `$` only needs one if the
+    /// request `blocks`.
     pub fn resolve_starts(
         &mut self,
         r: Reader<'_>,
         names: &[Vec<u8>],
+        blocks: bool,
         positions: &Arc<StreamPositions>,
         recent: &Arc<RecentPositions>,
     ) -> CommandResult {
@@ -109,7 +111,7 @@ impl StreamRead {
         self.recent = Arc::clone(recent);
         for (name, start) in names.iter().zip(&mut self.starts) {
             *start = match *start {
-                Start::Newest => {
+                Start::Newest if blocks => {
                     let stream = r.view::<RedisStream>(name)?;
                     Start::Exact(stream.end_position(&r.horizon())?, None)
                 }

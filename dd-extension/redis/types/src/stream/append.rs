@@ -49,7 +49,10 @@ impl RedisStreamView<'_> {
     /// [`PayloadError`] if the newest entry is malformed.
     pub fn tails(&self) -> Result<Tails, PayloadError> {
         let (mut stored, mut of_empty_logs) = (None, Vec::new());
-        let mut writers = self.writers().keys().peekable();
+        // Logs of the oldest format have no writer, so this can miss an empty log until the next trim.
+        let has_empty_log = self.writers().len() > self.entries().log_count();
+        let writers = has_empty_log.then(|| self.writers().keys());
+        let mut writers = writers.into_iter().flatten().peekable();
         for last in self.entries().last_entries() {
             // Both are sorted by log.
             while let Some(log) = writers.next_if(|log| *log <= last.node) {
