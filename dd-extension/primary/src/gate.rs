@@ -92,14 +92,18 @@ impl Gate {
         })
     }
 
-    /// Returns `false` if this connection may be cut off or closed soon, so that an element which a
-    /// blocking command takes now could be lost. There is no notification when this changes.
+    /// Returns `false` if this connection may be cut off or closed soon, or the disks stall, so that an
+    /// element which a blocking command takes now could be lost.
+    ///
+    /// There is no notification when this changes.
     pub fn may_deliver(&self) -> bool {
         let Fences {
             holds_pops, beats, ..
         } = &*self.fences;
         let forwarder = self.forwarder.as_ref();
-        !holds_pops.load(Ordering::SeqCst) && forwarder.is_none_or(|it| beats.is_delivering(it))
+        !holds_pops.load(Ordering::SeqCst)
+            && !self.fences.is_stalled()
+            && forwarder.is_none_or(|it| beats.is_delivering(it))
     }
 
     /// Asks for a check without waiting for it. When it ends, the gate opens for 100 ms.

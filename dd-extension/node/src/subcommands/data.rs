@@ -102,7 +102,8 @@ impl Restore {
              --data {folder}. Start any other stopped nodes with empty data directories. If no \
              member is still running, leave out --join-only on all nodes for this start. Don't \
              run this directory alone if it will join a running cluster: it would delete keys whose \
-             TTL that cluster has extended."
+             TTL that cluster has extended. For a copy beside the original cluster, use another \
+             secret, and none of its seeds."
         )?;
         Ok(())
     }

@@ -477,7 +477,7 @@ async fn the_messages_of_all_nodes_share_a_tenth_of_the_limit() {
     assert!((400 * KB..=500 * KB).contains(&accepted), "{accepted}");
     let refusal = publish(&mut b, 10 * KB);
     assert!(
-        refusal.contains("up to 58 kB per second in 5 messages"),
+        refusal.contains("up to 58 kB per second, or 88 messages"),
         "{refusal}"
     );
     assert_eq!(set(&mut b, "key", 100 * KB), "+OK");
@@ -495,15 +495,12 @@ async fn the_rate_that_a_refusal_names_fits() {
             text.rsplit(' ').next().unwrap().parse().unwrap()
         };
         let advised = [
-            number_before(" kB per") * KB / len,
+            15 * number_before(" kB per") * KB / len,
             number_before(" messages of this"),
         ];
-        for per_second in advised {
+        for messages in advised {
             let fitting = accepted * 2 / 3..=accepted;
-            assert!(
-                fitting.contains(&(15 * per_second)),
-                "{accepted}: {refusal}"
-            );
+            assert!(fitting.contains(&messages), "{accepted}: {refusal}");
         }
     }
 }

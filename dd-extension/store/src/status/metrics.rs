@@ -629,7 +629,9 @@ impl Families {
         for reporter in store.inner.diagnostics.reporters() {
             reporter.metrics(&mut metrics);
         }
-        for metric in metrics {
+        // Of two servers of one kind, the later one counts, as for their other metrics.
+        let by_name: BTreeMap<_, _> = metrics.into_iter().map(|it| (it.name, it)).collect();
+        for metric in by_name.into_values() {
             let kind = match metric.is_counter {
                 true => MetricType::Counter,
                 false => MetricType::Gauge,

@@ -297,11 +297,11 @@ fn a_popped_job_is_delivered_without_a_fence_however_many_came_before() {
 }
 
 #[test]
-fn blocked_clients_take_nothing_while_the_disks_stall() {
+fn blocked_clients_neither_take_a_job_nor_time_out_while_the_disks_stall() {
     with_primary(with_fsync(3), async |cluster| {
         let mut worker = admitted(cluster, 0).await;
         worker
-            .send("BLMOVE jobs started LEFT RIGHT 0")
+            .send("BLMOVE jobs started LEFT RIGHT 0.8")
             .await
             .unwrap();
         sleep(Duration::from_millis(100)).await;

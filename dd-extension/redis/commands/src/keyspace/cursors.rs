@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 /// Maximum number of open scans per client. Beyond it, the client's oldest cursors are evicted.
 pub const MAX_SCANS: usize = 1024;
 
-/// Maximum size in bytes of the cursors of closed connections. Used cursors get a quarter as much.
+/// Maximum size in bytes of the cursors of closed connections, and again of the names at which they
+/// resume. It is also limited to a thirty-second of the memory limit. Used cursors get a quarter.
 pub const MAX_CURSOR_BYTES: usize = 16 * 1024 * 1024;
 /// Estimated size of a cursor in bytes, without its name.
 const CURSOR_BYTES: usize = 256;
@@ -128,7 +129,7 @@ impl ScanPositions {
 pub struct Scans(Arc<Mutex<ScanPositions>>);
 
 impl Scans {
-    /// Creates a table that keeps `max_bytes` of the cursors of closed connections.
+    /// Creates a table with `max_bytes` in place of [`MAX_CURSOR_BYTES`].
     ///
     /// Starts at a random cursor number, so that a cursor from another node or an earlier process
     /// is not mistaken for one of ours. The start is limited to 52 bits, so that JavaScript can

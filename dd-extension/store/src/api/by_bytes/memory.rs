@@ -61,12 +61,17 @@ impl ByteStore {
     }
 
     /// Returns the size in bytes for a server's table that needs `max` at most: a thirty-second of the
-    /// [data limit](Self::data_limit), if that is less.
+    /// memory limit, if that is less, but at least 64 KiB.
     #[doc(hidden)]
     pub fn table_size(&self, max: usize) -> usize {
         const LIMIT_DIVISOR: u64 = 32;
         const MIN_TABLE_SIZE: usize = 64 * 1024;
-        let share = self.data_limit().map(|limit| limit / LIMIT_DIVISOR);
+        let share = self
+            .0
+            .inner
+            .memory
+            .limit()
+            .map(|limit| limit / LIMIT_DIVISOR);
         let share = share.and_then(|share| usize::try_from(share).ok());
         share.map_or(max, |share| share.max(MIN_TABLE_SIZE).min(max))
     }

@@ -62,8 +62,9 @@ impl<'s> Diagnosis<'s> {
         {
             let text = format!("{answering} members are up, but --nodes is {nodes}");
             let remedy = format!(
-                "Restart each node with --nodes {all} (`ClusterConfig::nodes` in Rust), or run \
-                 `dd-node leave` (`Cluster::leave` in Rust) on the extra ones"
+                "This is normal during a rollout. Otherwise restart each node with --nodes {all} \
+                 (`ClusterConfig::nodes` in Rust), or run `dd-node leave` (`Cluster::leave` in Rust) \
+                 on the extra ones"
             );
             self.report(ProblemKind::TooManyNodes, text, remedy);
         }
