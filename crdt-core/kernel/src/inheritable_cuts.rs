@@ -1,8 +1,8 @@
 //! Repeats, in a new removal, the earlier cuts of runs that an heir may still inherit.
 //!
 //! A node that has not heard of two resets may inherit a run that the first one removed. Each reset
-//! then cuts the heir's run, and only the newer cut applies. So the second reset must also cover the
-//! runs of the node's earlier incarnations, or their deleted total would return.
+//! then cuts the heir's run, and only the newer cut applies. So the second reset must also cover
+//! the runs of the node's earlier incarnations, or their deleted total would return.
 
 use alloc::vec::Vec;
 

@@ -168,8 +168,8 @@ impl DotStore {
     ///
     /// They also include the cuts of the tombstones strictly below the path, which a peer may
     /// receive later than this removal. Tombstones at and above the path are sent along with it, so
-    /// they keep their cuts. Copying those would add a cut with every reset of a counter, so we only
-    /// copy the few that [an heir needs](crate::inheritable_cuts).
+    /// they keep their cuts. Copying those would add a cut with every reset of a counter, so we
+    /// only copy the few that [an heir needs](crate::inheritable_cuts).
     pub(super) fn seen_at(&self, path: &[Name], lookup: &PathLookup<'_>) -> (Context, Cuts) {
         let (origins, mut cuts) = (RefCell::new(Vec::new()), Vec::new());
         let mut dedup_threshold = MIN_DEDUP_THRESHOLD;

@@ -18,7 +18,8 @@ use crate::tree::node::NodeRef;
 use crate::tree::packed_tombstone::PackedTombstone;
 use crate::value::Entry;
 
-/// Length of the path of a whole value, which has a key and a type. Only longer paths have many siblings.
+/// Length of the path of a whole value, which has a key and a type. Only longer paths have many
+/// siblings.
 const VALUE_DEPTH: usize = 2;
 
 /// Builds a [`Unit`] for one peer out of complete pieces.
@@ -34,8 +35,8 @@ pub struct UnitBuilder<'a> {
     /// The dots of the ancestor tombstones that are already in the delta. Without this set, such a
     /// tombstone would be added again for every path below it.
     above: BTreeSet<Dot>,
-    /// The path of the latest piece, and its parent. The tombstones above it are in the delta, so its
-    /// siblings need no search from the root.
+    /// The path of the latest piece, and its parent. The tombstones above it are in the delta, so
+    /// its siblings need no search from the root.
     latest: Option<(Path, NodeRef<'a>)>,
     weight: usize,
 }

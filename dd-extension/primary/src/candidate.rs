@@ -69,8 +69,9 @@ impl Candidate {
         }
     }
 
-    /// Writes the term after `last`, if a majority read shows that no other node has done so. The read
-    /// keeps a node without a majority from writing a term that would depose the primary later.
+    /// Writes the term after `last`, if a majority read shows that no other node has done so. The
+    /// read keeps a node without a majority from writing a term that would depose the primary
+    /// later.
     pub(crate) async fn claim(&self, last: Option<&Term>) -> Option<Term> {
         let Self { store, config, .. } = self;
         if let Err(error) = store.refreshed(config.quorum()).await {
@@ -104,8 +105,8 @@ impl Candidate {
             .is_some_and(|it| it.has_expired())
     }
 
-    /// Sends new connections to `route`, which leads to the node of `term`. An outage goes on until that
-    /// node is known to pass its fences.
+    /// Sends new connections to `route`, which leads to the node of `term`. An outage goes on until
+    /// that node is known to pass its fences.
     pub(crate) fn route_to(&self, route: Route, term: &Term) {
         let Term { node, number, .. } = term;
         if self.role.is_none() {
@@ -118,8 +119,8 @@ impl Candidate {
         self.route.send_replace(route);
     }
 
-    /// Stops routing connections, and reports `outage` as the reason. New ones wait longer for a primary
-    /// if this `is_handover`.
+    /// Stops routing connections, and reports `outage` as the reason. New ones wait longer for a
+    /// primary if this `is_handover`.
     pub(crate) fn route_nowhere(&self, outage: PrimaryOutage, is_handover: bool) {
         let mut status = self.status.lock();
         (status.primary, status.fence_time) = (None, None);

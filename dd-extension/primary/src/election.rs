@@ -50,8 +50,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Updates the route from `view`. Returns `true` if it is our turn to claim the next term. `plain`
-    /// is a process that only forwards in plain text.
+    /// Updates the route from `view`. Returns `true` if it is our turn to claim the next term.
+    /// `plain` is a process that only forwards in plain text.
     fn follow(&mut self, view: &TermView, plain: Option<ReplicaId>) -> bool {
         let candidate = self.candidate;
         let has_majority = view.can_reach_quorum && candidate.config.has_members(view);
@@ -130,8 +130,9 @@ impl<'a> Election<'a> {
     /// last primary goes last, because it is stopping or has failed.
     ///
     /// After a resignation, the ends of a broken link let all others go first. If the primary has
-    /// failed instead, all links to it are broken, and waiting would only delay the failover. A node
-    /// whose certificate has expired goes after all those, because it can only serve its own clients.
+    /// failed instead, all links to it are broken, and waiting would only delay the failover. A
+    /// node whose certificate has expired goes after all those, because it can only serve its own
+    /// clients.
     fn rank(&self, members: &[Member]) -> u32 {
         let last = self.term.as_ref().map(|term| &term.node);
         let sort_key = |node| (Some(node) == last, node);

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::beats::Beats;
 use crate::{Closed, QUIET_TIME};
 
-/// How long a fence may take, beyond its round trips, before no more writes or fences start. A primary
-/// whose disks or transfers stall then runs few writes that it can't acknowledge.
+/// How long a fence may take, beyond its round trips, before no more writes or fences start. A
+/// primary whose disks or transfers stall then runs few writes that it can't acknowledge.
 const STALL_TIME: Duration = Duration::from_millis(100);
 
 /// Numbers the fences or the checks, and wakes their task when another one is wanted.
@@ -100,7 +100,8 @@ pub(crate) struct Fences {
     /// `None` once the term has ended, like `checked`.
     passed: watch::Sender<Option<Passed>>,
     checked: watch::Sender<Option<Checked>>,
-    /// Separate from these, so that a fence does not wake idle connections. Each gate holds a receiver.
+    /// Separate from these, so that a fence does not wake idle connections. Each gate holds a
+    /// receiver.
     pub(crate) phase: watch::Sender<Phase>,
     /// The members that are down, have left, or have stopped beating.
     pub(crate) down: watch::Sender<Vec<NodeId>>,
@@ -254,8 +255,9 @@ impl Fences {
         while reached(&self.passed, |_| false).await.is_ok() {}
     }
 
-    /// Returns when a majority last confirmed the term. A fence can pass long after its check, when the
-    /// slowest disk has finished, so this is the earlier of the latest fence and the latest check.
+    /// Returns when a majority last confirmed the term. A fence can pass long after its check, when
+    /// the slowest disk has finished, so this is the earlier of the latest fence and the latest
+    /// check.
     fn confirmed_at(&self) -> Option<Instant> {
         let passed = self.last_passed().ok()?.at?;
         let checked = self.last_checked().ok().and_then(|it| it.at);

@@ -15,8 +15,9 @@ use crate::fences::{Fences, Phase};
 /// How long commands may run after a check. Replies are safe either way. This only keeps a primary
 /// that was paused or cut off from making writes that it can't acknowledge.
 const FRESH_TIME: Duration = Duration::from_millis(100);
-/// How long after the check behind its last reply a connection's write may arrive, and need no check of
-/// its own. Checks follow each other closely, so this slack for all connections would admit every write.
+/// How long after the check behind its last reply a connection's write may arrive, and need no
+/// check of its own. Checks follow each other closely, so this slack for all connections would
+/// admit every write.
 const WRITE_SLACK: Duration = Duration::from_millis(1);
 
 /// This node is no longer the primary, or is about to resign.
@@ -82,8 +83,9 @@ impl Gate {
         self.input_at = Instant::now();
     }
 
-    /// Returns `true` if the gate is open, and the term has been checked since about the time of the
-    /// latest [input](Self::record_input). A primary that is cut off then runs hardly any further write.
+    /// Returns `true` if the gate is open, and the term has been checked since about the time of
+    /// the latest [input](Self::record_input). A primary that is cut off then runs hardly any
+    /// further write.
     pub fn admits_writes(&self) -> bool {
         self.fences.last_checked().is_ok_and(|checked| {
             let is_recent = checked.for_writes_at.max(self.slack_until) >= Some(self.input_at)
@@ -92,8 +94,8 @@ impl Gate {
         })
     }
 
-    /// Returns `false` if this connection may be cut off or closed soon, or the disks stall, so that an
-    /// element which a blocking command takes now could be lost.
+    /// Returns `false` if this connection may be cut off or closed soon, or the disks stall, so
+    /// that an element which a blocking command takes now could be lost.
     ///
     /// There is no notification when this changes.
     pub fn may_deliver(&self) -> bool {
@@ -165,8 +167,8 @@ impl Gate {
     }
 
     /// Like [`fence`](Self::fence), for replies that show nothing but keys whose highest version is
-    /// `version`. If a fence has covered those, a check of the term is enough: they are on a majority
-    /// ahead of any successor, and none was serving when they were read.
+    /// `version`. If a fence has covered those, a check of the term is enough: they are on a
+    /// majority ahead of any successor, and none was serving when they were read.
     ///
     /// # Errors
     ///

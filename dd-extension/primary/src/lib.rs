@@ -70,8 +70,8 @@ pub use crate::role::{
     MAX_ROLES, Role,
 };
 
-/// Interval at which a primary port looks at the term and the members, and at which a failed claim or
-/// fence is retried.
+/// Interval at which a primary port looks at the term and the members, and at which a failed claim
+/// or fence is retried.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a candidate waits for each live member that ranks before it.
 const RANK_DELAY: Duration = Duration::from_millis(500);
@@ -247,8 +247,9 @@ impl Primary {
         self.candidate.is_stopping.closed().await;
     }
 
-    /// Returns a receiver that changes when the port must stop listening. [`stop`](Self::stop) closes no
-    /// connection until it is dropped, so that a load balancer passes each reconnect to another node.
+    /// Returns a receiver that changes when the port must stop listening. [`stop`](Self::stop)
+    /// closes no connection until it is dropped, so that a load balancer passes each reconnect to
+    /// another node.
     pub fn must_stop_listening(&self) -> watch::Receiver<()> {
         self.must_stop_listening.subscribe()
     }

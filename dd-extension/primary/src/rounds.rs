@@ -2,10 +2,11 @@
 //!
 //! A *check* reads the term from a majority. One runs at a time, for all that are waiting.
 //!
-//! A *fence* delivers everything that this node has seen to a majority, waits for its confirmation, and
-//! passes with a check that began after the delivery. In the opposite order, a successor could write
-//! its term after our read and read before our write, and neither would see the other. The next fence
-//! begins as soon as the last one is delivered, so they overlap while the disks are busy.
+//! A *fence* delivers everything that this node has seen to a majority, waits for its confirmation,
+//! and passes with a check that began after the delivery. In the opposite order, a successor could
+//! write its term after our read and read before our write, and neither would see the other. The
+//! next fence begins as soon as the last one is delivered, so they overlap while the disks are
+//! busy.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -30,8 +31,8 @@ struct Fence<'s> {
 }
 
 impl Tenure {
-    /// Runs fences and checks until the term ends. Rounds that find no majority are repeated, and the
-    /// caller decides when that has taken too long.
+    /// Runs fences and checks until the term ends. Rounds that find no majority are repeated, and
+    /// the caller decides when that has taken too long.
     pub(crate) async fn run_rounds(&self) -> End {
         let Err(end) = tokio::select! {
             biased;
@@ -92,8 +93,8 @@ impl Tenure {
         }
     }
 
-    /// Begins a fence once one is wanted, and delivers its writes. Without connections it begins one per
-    /// probe interval, so that an idle primary also notices that it is cut off.
+    /// Begins a fence once one is wanted, and delivers its writes. Without connections it begins
+    /// one per probe interval, so that an idle primary also notices that it is cut off.
     async fn deliver_next(&self) -> Result<Option<Fence<'_>>, End> {
         let (store, config) = (&self.candidate.store, self.candidate.config);
         // A timeout also starts a fence.

@@ -167,8 +167,8 @@ impl Tenure {
         }
     }
 
-    /// Waits until a member is up but its beats don't arrive, or our certificate expires. Then drains
-    /// as for a stop, so that a node which the others can forward to takes over.
+    /// Waits until a member is up but its beats don't arrive, or our certificate expires. Then
+    /// drains as for a stop, so that a node which the others can forward to takes over.
     async fn drain_if_unreachable(&self) -> End {
         let candidate = &self.candidate;
         let silence = HANDOVER_AFTER_PROBES * candidate.config.probe;

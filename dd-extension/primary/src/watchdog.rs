@@ -1,4 +1,5 @@
-//! Notices a fence of the primary that does not pass: reports the outage, and decides when to resign.
+//! Notices a fence of the primary that does not pass: reports the outage, and decides when to
+//! resign.
 //!
 //! A successor would have to wait for the same transfer or the same disks. So the primary keeps its
 //! term while a majority is getting on with the fence's events.
@@ -20,8 +21,8 @@ const SLOW_FENCE_TIME: Duration = Duration::from_millis(250);
 
 type Delivery = Vec<(NodeId, Option<[u64; 3]>)>;
 
-/// A fence that has not passed yet. Times are counted in polls, so that a pause of this process or a
-/// slow script does not add to them.
+/// A fence that has not passed yet. Times are counted in polls, so that a pause of this process or
+/// a slow script does not add to them.
 #[derive(Default)]
 struct Wait {
     fence: Option<u64>,
@@ -64,7 +65,8 @@ pub(crate) async fn watch_fences(candidate: &Candidate, fences: &Fences) -> Dura
     }
 }
 
-/// Returns true if a member has got further, and `needed` of them have either done so or are finished.
+/// Returns true if a member has got further, and `needed` of them have either done so or are
+/// finished.
 fn has_advanced(before: &Delivery, now: &Delivery, needed: usize) -> bool {
     let has_moved = |(node, state): &&(NodeId, _)| {
         (before.iter()).any(|(other, earlier)| other == node && earlier != state)

@@ -134,6 +134,7 @@ mod tests {
             "dd_extension::driver",
             "dd_extension::driver::disk_writer",
             "dd_extension::driver::intake",
+            "dd_extension::driver::readiness",
             "dd_extension::driver::repair",
             "dd_extension::file_system",
             "dd_extension::folder::history",

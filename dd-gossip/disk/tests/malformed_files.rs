@@ -27,8 +27,8 @@ fn event() -> Result<(Unit, Context)> {
     Ok((unit, keys.context().clone()))
 }
 
-/// Returns a file with an empty snapshot, and a commit of `unit` that claims `context`. With a `sum`
-/// of the seals, a commit that omits them follows.
+/// Returns a file with an empty snapshot, and a commit of `unit` that claims `context`. With a
+/// `sum` of the seals, a commit that omits them follows.
 fn file(unit: &Unit, context: &Context, sum: Option<u64>) -> Result<Vec<u8>> {
     let floor = VersionVector::default();
     let mut store = DotStore::new();

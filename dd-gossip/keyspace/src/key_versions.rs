@@ -15,8 +15,8 @@ type Table = Arc<[AtomicU64; VERSIONS + 1]>;
 /// The versions of a replica's keys. Clones share them, and they stay valid across a reset.
 ///
 /// A key's version changes during every step that changes its values or its deadline on the local
-/// clock. It may also change at other times. Nothing is stored or counted until the first version is
-/// asked for.
+/// clock. It may also change at other times. Nothing is stored or counted until the first version
+/// is asked for.
 #[derive(Clone, Debug, Default)]
 pub struct KeyVersions(Arc<OnceLock<Table>>);
 

@@ -92,8 +92,8 @@ fn removal_concurrent_with_inheritance_stays_effective() {
     }
 }
 
-/// Node b resets the counter repeatedly, while c hears of no reset. It first adds to a run of its own,
-/// and then inherits the total that the first reset has removed.
+/// Node b resets the counter repeatedly, while c hears of no reset. It first adds to a run of its
+/// own, and then inherits the total that the first reset has removed.
 #[test]
 fn several_resets_concurrent_with_inheritance_stay_effective() {
     for resets in 2..5 {

@@ -1,8 +1,8 @@
 //! [`Side`], which decides what a majority is, and what a part of the cluster may do.
 //!
-//! Every comparison with half of the nodes is made here. A caller chooses whom to count, such as the
-//! connected members or those that have a write, and asks the question that fits its purpose. The
-//! questions differ on purpose: the survivor of a pair must expire keys, but must not confirm a
+//! Every comparison with half of the nodes is made here. A caller chooses whom to count, such as
+//! the connected members or those that have a write, and asks the question that fits its purpose.
+//! The questions differ on purpose: the survivor of a pair must expire keys, but must not confirm a
 //! majority write. `dd-gossip/tests/it/majority_table.rs` lists the answers side by side.
 
 use std::cmp::Ordering;
@@ -82,8 +82,8 @@ impl Side {
 
     /// Returns whether every majority read must include a node of this side.
     ///
-    /// Nodes that join on the minority side of a partition are members there, but the other side has
-    /// never heard of them and still has a read quorum of its own. A node gets its vote from a
+    /// Nodes that join on the minority side of a partition are members there, but the other side
+    /// has never heard of them and still has a read quorum of its own. A node gets its vote from a
     /// majority of the voters, so the other side knows all voters. A read that misses this side can
     /// only hear from the remaining nodes. If those do not outnumber our voters, they are not a
     /// majority in any view of the cluster.
@@ -100,8 +100,8 @@ impl Side {
             || !holds!("new-nodes-do-not-form-majority")
     }
 
-    /// Returns whether the voters of this side can give a process without a vote every write that its
-    /// node may have acknowledged. That takes a majority of the other members.
+    /// Returns whether the voters of this side can give a process without a vote every write that
+    /// its node may have acknowledged. That takes a majority of the other members.
     pub fn can_restore_a_vote(self) -> bool {
         self.voters >= Self::majority_of(self.members.saturating_sub(1))
     }
@@ -114,8 +114,8 @@ impl Side {
 
     /// Returns whether this side may delete the owned keys of a member that is down.
     ///
-    /// Two or more missing members may be the real majority, if new nodes have joined this side. The
-    /// survivor of a pair may delete, because there is no third node to see a gap.
+    /// Two or more missing members may be the real majority, if new nodes have joined this side.
+    /// The survivor of a pair may delete, because there is no third node to see a gap.
     pub fn may_delete_owned_keys(self) -> bool {
         self.is_majority() && (self.missing() < 2 || self.overlaps_every_read())
             || self.members == 2 && holds!("survivor-of-pair-deletes-orphans")

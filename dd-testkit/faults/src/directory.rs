@@ -70,8 +70,8 @@ impl World {
         fs::remove_dir_all(scratch).expect("failed to remove the backup");
     }
 
-    /// Gives each regular member a disk whose context has the seals of `count` departed names, as if
-    /// the cluster was restored after years of deployments.
+    /// Gives each regular member a disk whose context has the seals of `count` departed names, as
+    /// if the cluster was restored after years of deployments.
     pub(crate) fn add_old_names(&self, count: u64) {
         self.log(format!("{count} old names"));
         self.count("runs with old names", 1);

@@ -25,8 +25,8 @@ const WINDOW: usize = 64 * 1024;
 /// The start of a plain connection that carries beats instead of a client's commands.
 const PLAIN_LINK: [u8; 1 + ReplicaId::LEN] = [0xff; 1 + ReplicaId::LEN];
 
-/// Returns true if `bytes` is the header of a link. A secure one has its purpose, the ID of a process,
-/// and no addresses.
+/// Returns true if `bytes` is the header of a link. A secure one has its purpose, the ID of a
+/// process, and no addresses.
 fn is_link_header(bytes: &[u8]) -> bool {
     bytes.starts_with(&PLAIN_LINK)
         || matches!(bytes, [2, process @ .., 0] if process.len() == ReplicaId::LEN)

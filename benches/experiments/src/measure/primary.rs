@@ -241,8 +241,8 @@ impl Target {
         Ok([p50, p99, read, beside, throughput, call, connection])
     }
 
-    /// Returns the servers' CPU time in microseconds for each of the calls that `run` counts, or NaN if
-    /// the system does not report it.
+    /// Returns the servers' CPU time in microseconds for each of the calls that `run` counts, or
+    /// NaN if the system does not report it.
     fn cpu_per_call(&self, run: impl FnOnce() -> Result<usize>) -> Result<f64> {
         let cpu_times = || CpuTimes::of(self.processes.iter().copied());
         let before = cpu_times();
@@ -251,9 +251,9 @@ impl Target {
         Ok(used.map_or(f64::NAN, |it| it.as_secs_f64() * 1e6 / calls as f64))
     }
 
-    /// Keeps the `commands` for one key outstanding on each of `connections`, with at least `interval`
-    /// between two calls, and returns their latencies. One thread serves the connections in turn, which
-    /// leaves the servers the most CPU time.
+    /// Keeps the `commands` for one key outstanding on each of `connections`, with at least
+    /// `interval` between two calls, and returns their latencies. One thread serves the connections
+    /// in turn, which leaves the servers the most CPU time.
     fn load(
         &self,
         connections: usize,

@@ -118,7 +118,8 @@ impl ReloadedFiles {
     }
 }
 
-/// The latest result of [`ReloadedFiles::not_reloaded`]. The status must not wait for the file system.
+/// The latest result of [`ReloadedFiles::not_reloaded`]. The status must not wait for the file
+/// system.
 #[derive(Default)]
 pub(crate) struct NotReloaded(pub(crate) Mutex<Vec<PathBuf>>);
 

@@ -101,8 +101,8 @@ impl Running {
         }
     }
 
-    /// Runs the synchronous store calls in `run` once no slow script holds the replica lock. Waiting
-    /// for that lock would block a runtime thread, and with it the reads of all clients.
+    /// Runs the synchronous store calls in `run` once no slow script holds the replica lock.
+    /// Waiting for that lock would block a runtime thread, and with it the reads of all clients.
     pub(crate) async fn with_store<R>(&self, run: impl FnOnce(&Store) -> R) -> R {
         let _permit = self.store.by_bytes().write_permit().await;
         run(&self.store)

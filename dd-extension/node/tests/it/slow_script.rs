@@ -44,8 +44,8 @@ mod slow {
         line
     }
 
-    /// Calls `probe` while a script runs. If that blocks the node, the script reaches its time limit
-    /// before it can be killed.
+    /// Calls `probe` while a script runs. If that blocks the node, the script reaches its time
+    /// limit before it can be killed.
     fn beside_script<T>(address: &str, name: &str, probe: impl FnOnce() -> T) -> T {
         let [mut looping, mut other] = [0; 2].map(|_| Client::connect(address).unwrap());
         let script = request(&[b"EVAL", b"redis.call('del', 'x') while true do end", b"0"]);

@@ -6,12 +6,12 @@
 //!        | 0xff 16 * 0xff name process           a link
 //! ```
 //!
-//! `process` is the ID of the process that the node takes for the primary. `name` is the node's own,
-//! which on a secure connection comes from its certificate. `name` and `addresses` are text with a
-//! length byte.
+//! `process` is the ID of the process that the node takes for the primary. `name` is the node's
+//! own, which on a secure connection comes from its certificate. `name` and `addresses` are text
+//! with a length byte.
 //!
-//! Plain headers are for clusters without certificates, and for versions that know no other. A version
-//! without links takes a link for a client of another process, and closes the connection.
+//! Plain headers are for clusters without certificates, and for versions that know no other. A
+//! version without links takes a link for a client of another process, and closes the connection.
 
 use std::future::pending;
 use std::io;
@@ -25,7 +25,8 @@ use tokio::time::timeout;
 
 use crate::{DIAL_TIMEOUT, Primary, Remote, Upstream};
 
-/// The first byte of a plain header. Like [`SECURE`], it starts neither UTF-8 text nor a TLS record.
+/// The first byte of a plain header. Like [`SECURE`], it starts neither UTF-8 text nor a TLS
+/// record.
 const PLAIN: u8 = 0xff;
 const SECURE: u8 = 0xfe;
 /// Marks the plain header of a link. No process has this ID.
@@ -43,8 +44,9 @@ pub type Distrust = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Authenticates and encrypts the connections between nodes.
 pub trait Authenticator: Send + Sync {
-    /// Secures a `stream` that we have opened, and checks that it leads to `node`. Shutting the result
-    /// down only signals the end of our bytes, and leaves closing the connection to the other node.
+    /// Secures a `stream` that we have opened, and checks that it leads to `node`. Shutting the
+    /// result down only signals the end of our bytes, and leaves closing the connection to the
+    /// other node.
     fn connect<'a>(
         &'a self,
         stream: Box<dyn Upstream>,
@@ -158,7 +160,8 @@ fn with_length(text: &str) -> io::Result<Vec<u8>> {
     Ok([&[length], text.as_bytes()].concat())
 }
 
-/// The reason why a connection to the primary was not established. It has carried no client's bytes.
+/// The reason why a connection to the primary was not established. It has carried no client's
+/// bytes.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DialError {
     #[error("that node is no longer the primary")]

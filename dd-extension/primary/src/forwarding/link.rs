@@ -2,8 +2,8 @@
 //!
 //! A beat is one byte, which the primary echoes. The beats tell the primary whether a job that it
 //! pops would reach the forwarder's client. The echoes tell the forwarder whether its clients are
-//! still being served, and on a secure link whether the primary passes its fences. A primary that has
-//! never echoed runs an older version, and is not timed out.
+//! still being served, and on a secure link whether the primary passes its fences. A primary that
+//! has never echoed runs an older version, and is not timed out.
 
 use std::convert::Infallible;
 use std::future::pending;

@@ -201,7 +201,8 @@ impl Primary {
     /// Echoes the beats of a link until it or the term ends.
     async fn serve_link(&self, header: &Header, mut stream: Box<dyn Upstream>) -> io::Result<()> {
         let candidate = &*self.candidate;
-        // Anyone can send a plain header, and false beats would keep jobs from that member's workers.
+        // Anyone can send a plain header, and false beats would keep jobs from that member's
+        // workers.
         if !header.is_authenticated && candidate.authenticator.is_some() {
             let plain = candidate.store.plain_forwarder(&header.forwarder).await;
             plain

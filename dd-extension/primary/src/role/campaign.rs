@@ -86,8 +86,8 @@ impl Campaign {
         }
     }
 
-    /// Waits until the role is vacant, and the members before us have had their turn. Returns the last
-    /// term.
+    /// Waits until the role is vacant, and the members before us have had their turn. Returns the
+    /// last term.
     async fn wait_for_turn(&mut self) -> Option<Term> {
         let mut view = self.role.wait_for(|_| true).await;
         loop {
@@ -113,7 +113,8 @@ impl Drop for Campaign {
 /// Returns the number of live members that get their turn for `role` before `own`.
 ///
 /// The members form a ring, in an order that differs for each role, so that roles spread. The turns
-/// continue after the last leader, so a node whose task works gets the role however many others fail.
+/// continue after the last leader, so a node whose task works gets the role however many others
+/// fail.
 fn rank(role: &str, own: &NodeId, view: &RoleView) -> u32 {
     let seed = xxh3_64(role.as_bytes());
     let position = |node: &NodeId| xxh3_64_with_seed(node.as_str().as_bytes(), seed);

@@ -14,8 +14,8 @@ use crate::fences::Fences;
 #[non_exhaustive]
 pub struct LeadershipLost;
 
-/// One term as the leader of a [`Role`](crate::Role), which has an example. Dropping the guard hands
-/// the role over to another node.
+/// One term as the leader of a [`Role`](crate::Role), which has an example. Dropping the guard
+/// hands the role over to another node.
 ///
 /// Holding a guard does not prove that this node still leads. Stop working when
 /// [`lost`](Self::lost) completes, and have other systems check the [`token`](Self::token).
@@ -32,8 +32,8 @@ impl LeaderGuard {
         self.token
     }
 
-    /// Confirms with a majority that no successor had been elected when this call began. Every later
-    /// leader then starts with all that this node had written to the store or read from it.
+    /// Confirms with a majority that no successor had been elected when this call began. Every
+    /// later leader then starts with all that this node had written to the store or read from it.
     ///
     /// This takes one to three round trips, which concurrent calls share. Cancel-safe.
     ///
@@ -54,8 +54,8 @@ impl LeaderGuard {
         unless_retired(self.campaign.store(), self.fences.ended()).await;
     }
 
-    /// Returns true once this node [no longer leads](Self::lost). This never blocks. It notices the 5 s
-    /// without a majority even if the caller has blocked the runtime meanwhile.
+    /// Returns true once this node [no longer leads](Self::lost). This never blocks. It notices the
+    /// 5 s without a majority even if the caller has blocked the runtime meanwhile.
     pub fn is_lost(&self) -> bool {
         let roles = self.campaign.store().roles();
         roles.has_retired()

@@ -116,13 +116,13 @@ impl Role {
         self
     }
 
-    /// Waits until this node leads the role, and a majority has confirmed that. It keeps waiting for
-    /// as long as another node leads, or no majority is reachable.
+    /// Waits until this node leads the role, and a majority has confirmed that. It keeps waiting
+    /// for as long as another node leads, or no majority is reachable.
     ///
-    /// Most applications use [`run`](Self::run) instead. Dropping the future withdraws the campaign. A
-    /// new one keeps this node's turn, so it can be retried with a timeout. But an election takes about
-    /// four round trips and a disk commit, and a campaign that is always dropped sooner never wins.
-    /// It runs on any executor.
+    /// Most applications use [`run`](Self::run) instead. Dropping the future withdraws the
+    /// campaign. A new one keeps this node's turn, so it can be retried with a timeout. But an
+    /// election takes about four round trips and a disk commit, and a campaign that is always
+    /// dropped sooner never wins. It runs on any executor.
     ///
     /// # Errors
     ///

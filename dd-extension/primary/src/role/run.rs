@@ -26,7 +26,8 @@ impl Drop for RunningTerm {
 }
 
 impl Role {
-    /// Campaigns for the role, and runs `task` whenever this node leads it. Call this on every node.
+    /// Campaigns for the role, and runs `task` whenever this node leads it. Call this on every
+    /// node.
     ///
     /// | What happens | Result |
     /// | --- | --- |
@@ -42,8 +43,8 @@ impl Role {
     ///
     /// # Errors
     ///
-    /// Returns a [`CampaignError`] if this node can't campaign. When the store stops or the node leaves,
-    /// the task is cancelled, and the error is [`Store`](CampaignError::Store) or
+    /// Returns a [`CampaignError`] if this node can't campaign. When the store stops or the node
+    /// leaves, the task is cancelled, and the error is [`Store`](CampaignError::Store) or
     /// [`NotMember`](CampaignError::NotMember).
     pub async fn run<T, E: Display, Task: Future<Output = Result<T, E>>>(
         &self,

@@ -39,8 +39,9 @@ impl Role {
 }
 
 impl LeaderChanges {
-    /// Returns the current leader at first, and then waits until it is a different one. `None` means
-    /// that the role is vacant or its leader is down. A slow caller only gets the latest leader.
+    /// Returns the current leader at first, and then waits until it is a different one. `None`
+    /// means that the role is vacant or its leader is down. A slow caller only gets the latest
+    /// leader.
     ///
     /// Cancel-safe, and runs on any executor.
     ///

@@ -88,7 +88,8 @@ pub(super) async fn accept(
     }
 }
 
-/// Waits for a connection to the primary `port`, if there is one. Closes it when its receiver changes.
+/// Waits for a connection to the primary `port`, if there is one. Closes it when its receiver
+/// changes.
 async fn accept_for_primary(
     port: &mut Option<(Listeners, watch::Receiver<()>)>,
 ) -> io::Result<(TcpStream, SocketAddr)> {

@@ -120,8 +120,8 @@ impl Accepted {
     }
 }
 
-/// Serves `session` on `stream`, inside `tls` if that is set. The connection loop is large, so all kinds
-/// of streams but plain TCP share one copy of it.
+/// Serves `session` on `stream`, inside `tls` if that is set. The connection loop is large, so all
+/// kinds of streams but plain TCP share one copy of it.
 async fn serve_within(
     stream: &mut dyn Upstream,
     tls: Option<TlsAcceptor>,

@@ -15,7 +15,8 @@ use crate::state::stalls::read_ahead;
 use crate::state::unfenced::Unfenced;
 
 /// Returns `true` if the next buffered command has to wait: because the last check is too old, the
-/// connection's batch of writes is full, or its reply must not be held together with those in `reply`.
+/// connection's batch of writes is full, or its reply must not be held together with those in
+/// `reply`.
 pub(super) fn needs_admission(session: &Session, requests: &mut Requests, reply: &Reply) -> bool {
     let Some(gate) = &session.gate else {
         return false;

@@ -26,8 +26,8 @@ struct Current {
     identities: watch::Receiver<Identity>,
     connector: TlsConnector,
     acceptor: TlsAcceptor,
-    /// Whether the current identity trusts the certificates of the connections that are older than it.
-    /// Thousands of connections can have the same one.
+    /// Whether the current identity trusts the certificates of the connections that are older than
+    /// it. Thousands of connections can have the same one.
     verdicts: BTreeMap<Vec<u8>, bool>,
 }
 
@@ -58,8 +58,8 @@ impl NodeTls {
         Ok(read(&mut current))
     }
 
-    /// Returns the node at the other end of a connection, and a future that completes once a renewal
-    /// no longer trusts it. `identities` is from before the handshake.
+    /// Returns the node at the other end of a connection, and a future that completes once a
+    /// renewal no longer trusts it. `identities` is from before the handshake.
     fn peer(
         &self,
         connection: &CommonState,

@@ -1,7 +1,7 @@
 //! `MONITOR`: sends each command that this node runs to the clients that watch.
 //!
-//! A session collects the lines of a command, including those of its script or transaction, and only
-//! sends them once it has run. A command that is run again therefore appears once.
+//! A session collects the lines of a command, including those of its script or transaction, and
+//! only sends them once it has run. A command that is run again therefore appears once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -95,7 +95,8 @@ impl Drop for Monitor {
 }
 
 impl Session {
-    /// Adds the call `argv` of `command` to the lines of the current command, if anyone is watching.
+    /// Adds the call `argv` of `command` to the lines of the current command, if anyone is
+    /// watching.
     #[inline]
     pub(crate) fn note_call(
         &self,

@@ -7,8 +7,8 @@ use dd_redis_protocol::Reply;
 use crate::command::Command;
 use crate::state::session::{ReplyMode, Session};
 
-/// Size in bytes of the writes that a connection may run between two fences. They become late writes
-/// if the primary is cut off.
+/// Size in bytes of the writes that a connection may run between two fences. They become late
+/// writes if the primary is cut off.
 const MAX_BATCH: usize = 16 * 1024;
 /// About the size of the framing of one argument.
 const ARGUMENT_OVERHEAD: usize = 6;
@@ -19,7 +19,8 @@ pub(crate) struct Unfenced {
     batch: usize,
     /// Whether there was a command that may not [reply early](Command::replies_early).
     needs_fence: bool,
-    /// The total length of the replies to the other commands, and the highest version of their keys.
+    /// The total length of the replies to the other commands, and the highest version of their
+    /// keys.
     early_len: usize,
     version: u64,
 }
@@ -62,8 +63,8 @@ impl Unfenced {
         self.batch >= MAX_BATCH && holds!("batch-of-writes-is-bounded")
     }
 
-    /// Returns the highest version of the keys that `reply` shows, unless it needs a whole fence. It does
-    /// if it contains anything that no command accounts for, such as a message.
+    /// Returns the highest version of the keys that `reply` shows, unless it needs a whole fence.
+    /// It does if it contains anything that no command accounts for, such as a message.
     pub(crate) fn version_in(&self, reply: &Reply) -> Option<u64> {
         (!self.needs_fence && self.early_len == reply.bytes().len()).then_some(self.version)
     }

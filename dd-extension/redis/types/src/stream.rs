@@ -277,7 +277,8 @@ impl Had {
         self.of_nodes.get(&node).copied().unwrap_or(self.up_to)
     }
 
-    /// Returns the records that are new or different in `next`, and the logs that it no longer lists.
+    /// Returns the records that are new or different in `next`, and the logs that it no longer
+    /// lists.
     fn changes_to(&self, next: &Self) -> (Vec<(u64, Id)>, Vec<u64>) {
         let (mut moved, mut dropped) = (Vec::new(), Vec::new());
         let mut before = self.of_nodes.iter().peekable();

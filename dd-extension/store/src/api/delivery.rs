@@ -6,8 +6,8 @@ use crate::api::Store;
 use crate::api::quorum::{BarrierError, BarrierGuard};
 use crate::state::barriers::Barrier;
 
-/// Writes that a quorum has received, but may not have on disk yet. This is internal and has no stable
-/// API.
+/// Writes that a quorum has received, but may not have on disk yet. This is internal and has no
+/// stable API.
 pub struct Delivered<'s> {
     guard: BarrierGuard<'s>,
     confirm: Confirm,
@@ -22,8 +22,8 @@ impl Store {
         &self.inner.key_versions
     }
 
-    /// Begins [`confirmed_seen`](Self::confirmed_seen), and waits until enough members have the writes
-    /// in memory.
+    /// Begins [`confirmed_seen`](Self::confirmed_seen), and waits until enough members have the
+    /// writes in memory.
     ///
     /// # Errors
     ///

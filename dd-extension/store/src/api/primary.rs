@@ -36,8 +36,8 @@ impl Store {
         self.inner.replica.read(|it| it.plain_forwarder(node)).await
     }
 
-    /// Returns how far `events` have got, as [`Replica::delivery_of`] does. If `events` is empty, this
-    /// first fills it with all that this node has seen.
+    /// Returns how far `events` have got, as [`Replica::delivery_of`] does. If `events` is empty,
+    /// this first fills it with all that this node has seen.
     pub async fn delivery_of(
         &self,
         events: &mut Option<Context>,

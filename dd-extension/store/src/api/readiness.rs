@@ -16,8 +16,8 @@ pub enum Readiness {
     Refused,
     /// The node is loading the data of its peers, after a start or a [reset](crate::Repair).
     CatchingUp,
-    /// The node has caught up, and is evicting keys to get below its memory limit. That takes at most
-    /// a minute.
+    /// The node has caught up, and is evicting keys to get below its memory limit. That takes at
+    /// most a minute.
     Evicting,
     /// The node serves reads and writes, but does not count in majority reads yet. If a rolling
     /// restart went on to the next node now, the cluster could lose its majority.

@@ -60,7 +60,8 @@ impl<'a> Roles<'a> {
         }
     }
 
-    /// Returns the names of the roles that have a term, and of those with a campaign in this process.
+    /// Returns the names of the roles that have a term, and of those with a campaign in this
+    /// process.
     pub async fn stored_and_wanted(self) -> (Vec<String>, Vec<String>) {
         let store = &self.0.inner;
         let stored = store.replica.read(Replica::roles).await;
@@ -152,8 +153,8 @@ impl FollowedRole {
         }
     }
 
-    /// Records the start of a campaign in a cluster of `nodes`. Returns `false` if this process already
-    /// has one.
+    /// Records the start of a campaign in a cluster of `nodes`. Returns `false` if this process
+    /// already has one.
     pub fn begin_campaign(&self, nodes: usize) -> bool {
         let mut is_first = false;
         self.change(|record, now| {

@@ -49,8 +49,8 @@ impl OpenFile {
 
 /// Returns the length of the regular file at `path`, or `None` if there is none.
 ///
-/// Neither an open handle nor a directory entry would do. A handle outlives its deleted file, and on
-/// Windows the entry of an open file can be stale.
+/// Neither an open handle nor a directory entry would do. A handle outlives its deleted file, and
+/// on Windows the entry of an open file can be stale.
 fn length_at(path: &Path) -> io::Result<Option<u64>> {
     match fs::symlink_metadata(path) {
         Ok(found) => Ok(found.is_file().then_some(found.len())),

@@ -9,7 +9,8 @@ use crate::state::histogram::Histogram;
 
 /// The typical commit time from which a disk is slow. Local and network SSDs take under 10 ms.
 const SLOW_COMMIT: Duration = Duration::from_millis(50);
-/// How long a disk must be slow before that is reported. A pause of this length also ends the report.
+/// How long a disk must be slow before that is reported. A pause of this length also ends the
+/// report.
 const LASTING_TIME: Duration = Duration::from_secs(30);
 /// The number of commits whose median counts, so that a single large one does not.
 const SAMPLES: usize = 9;

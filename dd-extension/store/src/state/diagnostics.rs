@@ -85,8 +85,8 @@ impl PrimaryStatus {
         self.primary.as_ref().filter(|_| is_confirmed)
     }
 
-    /// Returns why a load balancer should avoid this port, if it should. It keeps using the port in a
-    /// short outage, because the port holds new connections during a handover.
+    /// Returns why a load balancer should avoid this port, if it should. It keeps using the port in
+    /// a short outage, because the port holds new connections during a handover.
     pub fn unavailability(&self) -> Option<String> {
         if self.is_stopping {
             return Some("this node is stopping".to_owned());

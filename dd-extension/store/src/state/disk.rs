@@ -304,8 +304,8 @@ impl Disk {
         }
     }
 
-    /// Records whether a quorum is waiting for a commit. The writer withdraws the request if its last
-    /// commit has turned out to be enough, which saves an empty one.
+    /// Records whether a quorum is waiting for a commit. The writer withdraws the request if its
+    /// last commit has turned out to be enough, which saves an empty one.
     pub(crate) fn set_awaited_by_quorum(&self, is_awaited: bool) {
         let is_awaited = is_awaited && self.status.lock().error.is_none();
         let was_awaited = replace(&mut self.requests.lock().for_quorum, is_awaited);

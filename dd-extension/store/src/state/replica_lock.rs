@@ -218,8 +218,8 @@ impl ReplicaLock {
 }
 
 impl Inner {
-    /// Calls `run` under the write lock: now, or in the driver's next tick if a slow operation is in
-    /// the way. Calls take effect in order.
+    /// Calls `run` under the write lock: now, or in the driver's next tick if a slow operation is
+    /// in the way. Calls take effect in order.
     pub(crate) fn write_soon(&self, run: impl FnOnce(&Self, &mut Replica) + Send + 'static) {
         if let Some(_permit) = self.replica.try_permit() {
             let mut replica = self.replica.blocking_write();

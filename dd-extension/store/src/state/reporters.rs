@@ -4,7 +4,8 @@ use dd_gossip::NodeId;
 
 use crate::Problem;
 
-/// A server, or a part of one, that has something to report. This is internal and has no stable API.
+/// A server, or a part of one, that has something to report. This is internal and has no stable
+/// API.
 ///
 /// The store calls it for each status or scrape, without holding the replica's lock.
 pub trait Reporter: Send + Sync {

@@ -4,8 +4,9 @@
 //! member is therefore never replaced automatically while its whole region is unresponsive. An
 //! operator has to remove it.
 //!
-//! Each node announces its own region. Regions also follow the roster entries of other members, because
-//! a new node never meets one that has just been lost. Releases that don't know that message ignore it.
+//! Each node announces its own region. Regions also follow the roster entries of other members,
+//! because a new node never meets one that has just been lost. Releases that don't know that
+//! message ignore it.
 //!
 //! ```text
 //! member regions = 12 (name region)*

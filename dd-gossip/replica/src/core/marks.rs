@@ -119,7 +119,8 @@ impl Core {
     /// Records that this process has started a cluster.
     ///
     /// If all its previous members are present, none of them has gone on without it, so this is the
-    /// same cluster. A mark would make nodes that left earlier refuse it, and they could outvote it.
+    /// same cluster. A mark would make nodes that left earlier refuse it, and they could outvote
+    /// it.
     pub(crate) fn mark_bootstrap(&mut self) {
         let is_present = |node: &NodeId| {
             *node == self.config.node || self.peers.get(node).is_some_and(|peer| peer.member)

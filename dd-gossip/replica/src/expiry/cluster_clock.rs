@@ -9,9 +9,9 @@
 //! Any clock hides expired keys, because that can be undone. Only a confirmed, undisputed clock
 //! deletes them.
 //!
-//! If the local clock jumps forward, the cluster clock does not follow until peers have measured the
-//! jump. Timestamps do, because a machine that was suspended sees the same jump, and its writes would
-//! otherwise lose to much older ones.
+//! If the local clock jumps forward, the cluster clock does not follow until peers have measured
+//! the jump. Timestamps do, because a machine that was suspended sees the same jump, and its writes
+//! would otherwise lose to much older ones.
 
 use std::time::Duration;
 
@@ -204,7 +204,8 @@ impl ClusterClock {
         let is_measured =
             !poll.readings.is_empty() && poll.readings.iter().all(|it| !it.predates_jump);
         // Only the part of a jump that the cluster clock has not followed is added to timestamps. A
-        // jump that brings the local clock closer to the cluster clock corrects it, and adds nothing.
+        // jump that brings the local clock closer to the cluster clock corrects it, and adds
+        // nothing.
         let followed = self.offset.ahead.saturating_sub(steady);
         let jump = self.unmeasured_jump.saturating_add(step);
         let has_jumped = self.unmeasured_jump > 0 || is_forward_jump(step);

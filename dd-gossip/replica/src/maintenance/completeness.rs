@@ -41,8 +41,9 @@ impl Completeness {
         self.most_members = self.most_members.max(members);
     }
 
-    /// Begins the wait again, because there is nothing to seal. Otherwise a disk image would carry a
-    /// wait that is already over, and at once seal the process that was running when it was taken.
+    /// Begins the wait again, because there is nothing to seal. Otherwise a disk image would carry
+    /// a wait that is already over, and at once seal the process that was running when it was
+    /// taken.
     pub(crate) fn restart_wait(&mut self, now: Time) {
         self.waited_before = Duration::ZERO;
         self.started = now;

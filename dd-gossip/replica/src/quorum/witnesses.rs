@@ -1,15 +1,15 @@
 //! Lets a majority read run while the disks are still busy with a confirmation.
 //!
-//! The primary must confirm its writes and *then* read the term. What it needs of that order is that a
-//! quorum has held the writes without interruption since before the read began. A *witness* is a
-//! peer's process that has received the writes, and forms a quorum together with this one.
+//! The primary must confirm its writes and *then* read the term. What it needs of that order is
+//! that a quorum has held the writes without interruption since before the read began. A *witness*
+//! is a peer's process that has received the writes, and forms a quorum together with this one.
 //!
 //! If the same process later confirms the writes, it can't have lost them in between. Once the
-//! confirmation is complete, it protects them as any other does. So a read that began after the witness
-//! was found is as good as one that begins after the confirmation.
+//! confirmation is complete, it protects them as any other does. So a read that began after the
+//! witness was found is as good as one that begins after the confirmation.
 //!
-//! Larger quorums have no witnesses. Their processes may not have held the writes at the same moment,
-//! which takes a [second round](super) to rule out.
+//! Larger quorums have no witnesses. Their processes may not have held the writes at the same
+//! moment, which takes a [second round](super) to rule out.
 
 use crdt_core::holds;
 use dd_gossip_types::NodeId;

@@ -4,11 +4,11 @@
 //! sent-context = context sum?
 //! ```
 //!
-//! A context keeps a seal for every node name that has ever written. Sending them all would make each
-//! acknowledgement grow with the age of the cluster, until it no longer fits in a frame. An
-//! *abridged* context has their `sum` instead, as 8 bytes. The receiver puts back seals that it has,
-//! if they have that sum, so no frame depends on another. The seals themselves travel in context
-//! reports and syncs, which are split into frames.
+//! A context keeps a seal for every node name that has ever written. Sending them all would make
+//! each acknowledgement grow with the age of the cluster, until it no longer fits in a frame. An
+//! *abridged* context has their `sum` instead, as 8 bytes. The receiver puts back seals that it
+//! has, if they have that sum, so no frame depends on another. The seals themselves travel in
+//! context reports and syncs, which are split into frames.
 
 use crdt_core::Context;
 use crdt_core::codec::{DecodeError, Reader, Writer};

@@ -23,8 +23,9 @@ fn reports(process: &Process, kind: ProblemKind) -> bool {
 }
 
 impl Nemesis {
-    /// Runs a clone of `node` twice, and deletes all its keys. The simulated network has one process
-    /// per name, so the clone takes the place of the original, which then starts without data.
+    /// Runs a clone of `node` twice, and deletes all its keys. The simulated network has one
+    /// process per name, so the clone takes the place of the original, which then starts without
+    /// data.
     pub(crate) async fn flush_a_clone(&mut self, node: usize) {
         let world = Rc::clone(&self.world);
         let copy = world.copy_directory(node);

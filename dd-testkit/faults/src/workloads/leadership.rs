@@ -1,5 +1,6 @@
 //! Every process campaigns for one role. Its leader writes, confirms, and sometimes hands over or
-//! fails. The clients check the guarantees of `docs/leadership.md`, and that a majority has a leader.
+//! fails. The clients check the guarantees of `docs/leadership.md`, and that a majority has a
+//! leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! What the replies of the primary port wait for, and what they need not wait for. Node 0 is the first
-//! primary.
+//! What the replies of the primary port wait for, and what they need not wait for. Node 0 is the
+//! first primary.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -210,8 +210,9 @@ const READS: &str = "GET s, MGET none s, STRLEN s, GETRANGE s 0 -1, SUBSTR s 0 -
     XREAD STREAMS x 0, XPENDING x g, XINFO STREAM x, XINFO GROUPS x, XINFO CONSUMERS x g, \
     EVAL_RO return(redis.call('get','s')) 0, EVALSHA_RO 0 0, FCALL_RO f 0";
 
-/// Stalls all disks, runs `change` on the ordinary port of the primary, and sends each of the `reads` on
-/// a connection of its own. Returns those that are answered before a disk has the change.
+/// Stalls all disks, runs `change` on the ordinary port of the primary, and sends each of the
+/// `reads` on a connection of its own. Returns those that are answered before a disk has the
+/// change.
 async fn early_reads<'a>(cluster: &Script, change: &str, reads: &[&'a str]) -> Vec<&'a str> {
     early_reads_after(cluster, cluster.call(0, change), reads).await
 }
@@ -390,7 +391,8 @@ fn a_reply_waits_for_all_that_it_contains_and_for_the_earlier_writes_of_its_conn
 mod slow {
     use super::*;
 
-    /// The workload checks the guarantees. Each fault finds writes that a witness has only in memory.
+    /// The workload checks the guarantees. Each fault finds writes that a witness has only in
+    /// memory.
     #[test]
     fn the_guarantees_hold_while_witnesses_crash_lose_their_disks_join_and_leave() {
         for offset in 0..4 {

@@ -1,5 +1,5 @@
-//! What clients, load balancers and operators see of handovers and outages of the primary port. Node 0
-//! is the first primary.
+//! What clients, load balancers and operators see of handovers and outages of the primary port.
+//! Node 0 is the first primary.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -248,8 +248,8 @@ impl StreamRead {
         Ok(true)
     }
 
-    /// Delivers entries that no consumer in the group has received yet. `position` is the group's, if
-    /// the caller has read it.
+    /// Delivers entries that no consumer in the group has received yet. `position` is the group's,
+    /// if the caller has read it.
     fn deliver_new(
         &self,
         w: &mut Writer<'_, '_>,

@@ -1,12 +1,13 @@
-//! A fast path for appending to a stream, which decodes only the newest entry. A stream has one log for
-//! every process that has an entry in it, so all other logs must cost as little as possible.
+//! A fast path for appending to a stream, which decodes only the newest entry. A stream has one log
+//! for every process that has an entry in it, so all other logs must cost as little as possible.
 
 use crdt_core::{Context, PayloadError, ReplicaId};
 
 use super::{Entry, Found, Id, RedisStreamEdit, RedisStreamView};
 use crate::Blob;
 
-/// What an append needs to know about the ends of a stream's logs. The default describes a new stream.
+/// What an append needs to know about the ends of a stream's logs. The default describes a new
+/// stream.
 #[derive(Clone, Debug, Default)]
 pub struct Tails {
     newest: Tail,
@@ -35,7 +36,8 @@ impl Tails {
         (self.of_empty_logs.iter()).any(|writer| context.is_sealed(*writer))
     }
 
-    /// Returns true if `replica` has [claimed](RedisStreamEdit::claim_log) the log of the newest entry.
+    /// Returns true if `replica` has [claimed](RedisStreamEdit::claim_log) the log of the newest
+    /// entry.
     fn is_claimed_by(&self, replica: ReplicaId) -> bool {
         self.newest.log == replica.node() || self.only_writer == Some(replica)
     }
@@ -49,7 +51,8 @@ impl RedisStreamView<'_> {
     /// [`PayloadError`] if the newest entry is malformed.
     pub fn tails(&self) -> Result<Tails, PayloadError> {
         let (mut stored, mut of_empty_logs) = (None, Vec::new());
-        // Logs of the oldest format have no writer, so this can miss an empty log until the next trim.
+        // Logs of the oldest format have no writer, so this can miss an empty log until the next
+        // trim.
         let has_empty_log = self.writers().len() > self.entries().log_count();
         let writers = has_empty_log.then(|| self.writers().keys());
         let mut writers = writers.into_iter().flatten().peekable();

@@ -150,7 +150,8 @@ impl Position {
         self.ahead
             .retain(|(log, _), last| *last > self.had.of(*log));
         // Forget the logs that the stream no longer has, but not during a sync, when a log may
-        // simply not have arrived yet. Searching for them is only worthwhile if there are spare records.
+        // simply not have arrived yet. Searching for them is only worthwhile if there are spare
+        // records.
         let has_spare = self.records() > stream.entries().log_count();
         if has_spare && !horizon.may_lack_logs && !horizon.has_gaps() {
             let last = self.last();

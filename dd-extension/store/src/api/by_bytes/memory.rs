@@ -60,8 +60,8 @@ impl ByteStore {
         self.0.inner.memory.data_limit()
     }
 
-    /// Returns the size in bytes for a server's table that needs `max` at most: a thirty-second of the
-    /// memory limit, if that is less, but at least 64 KiB.
+    /// Returns the size in bytes for a server's table that needs `max` at most: a thirty-second of
+    /// the memory limit, if that is less, but at least 64 KiB.
     #[doc(hidden)]
     pub fn table_size(&self, max: usize) -> usize {
         const LIMIT_DIVISOR: u64 = 32;

@@ -1,8 +1,9 @@
 //! Keeps a cloned data directory from dialling the cluster that it was copied from.
 //!
-//! A clone has the name, the saved members and often the secret of its original. Only its address and
-//! its seeds differ. A node at a new address counts as a clone if none of its seeds is a member, and
-//! they either include the node itself, or its original answers at the previous address.
+//! A clone has the name, the saved members and often the secret of its original. Only its address
+//! and its seeds differ. A node at a new address counts as a clone if none of its seeds is a
+//! member, and they either include the node itself, or its original answers at the previous
+//! address.
 
 use std::time::Duration;
 

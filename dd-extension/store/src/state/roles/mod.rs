@@ -1,8 +1,8 @@
 //! The store's part in the elections for roles, which `dd-primary` runs.
 //!
-//! The driver follows each role that this process has used, also between its campaigns. A campaign that
-//! began with new timers would never outlast them if it was retried in a loop. One with old timers
-//! could depose a healthy leader.
+//! The driver follows each role that this process has used, also between its campaigns. A campaign
+//! that began with new timers would never outlast them if it was retried in a loop. One with old
+//! timers could depose a healthy leader.
 
 mod record;
 
@@ -18,8 +18,9 @@ pub use self::record::RoleView;
 pub(crate) use self::record::{RoleRecord, Trouble};
 use crate::state::Inner;
 
-/// Time for which the leader of a role must be silent before another node takes over. It exceeds the
-/// time after which a cut-off leader steps down, so that it normally stops before its successor starts.
+/// Time for which the leader of a role must be silent before another node takes over. It exceeds
+/// the time after which a cut-off leader steps down, so that it normally stops before its successor
+/// starts.
 const TAKEOVER_TIME: Duration = Duration::from_secs(6);
 
 #[derive(Debug, Default)]

@@ -1,4 +1,5 @@
-//! What this process knows about one role over time: whether it is vacant, and what is wrong with it.
+//! What this process knows about one role over time: whether it is vacant, and what is wrong with
+//! it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,14 +14,15 @@ use crate::state::diagnostics::PrimaryOutage;
 
 /// How long after its end a campaign still counts as running, because it may be retried.
 const RETRY_TIME: Duration = Duration::from_secs(12);
-/// How long a role may lack a leader, or its leader be silent, before that is a problem. This exceeds a
-/// failover, and [`RETRY_TIME`], so that giving up a role is never one.
+/// How long a role may lack a leader, or its leader be silent, before that is a problem. This
+/// exceeds a failover, and [`RETRY_TIME`], so that giving up a role is never one.
 const PROBLEM_DELAY: Duration = Duration::from_secs(15);
 /// The number of terms within [`TURNOVER_WINDOW`] that is a problem.
 const MAX_TURNOVER: usize = 8;
 const TURNOVER_WINDOW: Duration = Duration::from_secs(120);
 
-/// The state of a role on which campaigns and watchers wait. This is internal and has no stable API.
+/// The state of a role on which campaigns and watchers wait. This is internal and has no stable
+/// API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleView {
     /// The greatest term that this node has seen.
@@ -53,8 +55,8 @@ pub(crate) struct RoleRecord {
     campaign: Option<CampaignTime>,
     /// The number of this process's terms that have yet to be resigned.
     pub(crate) tenures: usize,
-    /// When we first saw the term, or last lacked a majority. The term may have arrived with the end of
-    /// a partition, which our failure detector has yet to notice.
+    /// When we first saw the term, or last lacked a majority. The term may have arrived with the
+    /// end of a partition, which our failure detector has yet to notice.
     grace_period_start: Time,
     had_majority: bool,
     pub(crate) vacant_since: Option<Time>,

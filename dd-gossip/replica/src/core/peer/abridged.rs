@@ -15,8 +15,8 @@ impl Process {
         }
     }
 
-    /// Returns `context` for a frame that is useless unless the peer gets all of it, or `None` if it
-    /// does not fit. The seals are included if the peer may lack them, and there is room.
+    /// Returns `context` for a frame that is useless unless the peer gets all of it, or `None` if
+    /// it does not fit. The seals are included if the peer may lack them, and there is room.
     pub(crate) fn whole_context(&self, context: &Context) -> Option<SentContext> {
         let with_seals = SentContext::from(context.clone());
         if self.reported.seals() != context.seals() && with_seals.fits() {
@@ -38,7 +38,8 @@ impl Process {
         sent.expand([here, &self.reported, &self.kept])
     }
 
-    /// Returns whether the peer has reported that all `events` are on its disk. `here` is our context.
+    /// Returns whether the peer has reported that all `events` are on its disk. `here` is our
+    /// context.
     pub(crate) fn has_kept(&self, events: &Context, here: &Context) -> bool {
         events.is_subset(&self.kept)
             || self

@@ -24,8 +24,8 @@ pub enum FeatureSupport {
 }
 
 impl Peers {
-    /// Records whether the process of `node`, which has advertised `features`, supports the feature,
-    /// knows the term and forwards securely.
+    /// Records whether the process of `node`, which has advertised `features`, supports the
+    /// feature, knows the term and forwards securely.
     pub(crate) fn record_app_features(&mut self, node: &NodeId, features: u64) {
         let Some(peer) = self.get_mut(node) else {
             return;

@@ -47,7 +47,8 @@ pub(crate) struct Reading {
     pub(crate) skew: i64,
     /// How far the peer's cluster clock is ahead, if a majority has confirmed it.
     pub(crate) confirmed: Option<i64>,
-    /// Whether this was measured before the local clock last jumped forward, and only adjusted since.
+    /// Whether this was measured before the local clock last jumped forward, and only adjusted
+    /// since.
     pub(crate) predates_jump: bool,
 }
 

@@ -72,7 +72,8 @@ fn a_pod_of_a_region_that_dies_before_a_rollout_is_removed() {
 
 #[test]
 fn a_pod_that_stops_while_it_leaves_is_not_left_behind() {
-    // The stop comes before the store has seen the request to leave, or while it hands over a write.
+    // The stop comes before the store has seen the request to leave, or while it hands over a
+    // write.
     for delay in [None, Some(Duration::from_millis(1))] {
         deploy(1, Template::default(), async |pods| {
             let pod = &pods.running[&2];

@@ -1,7 +1,7 @@
 //! Daily rollouts under new names, with unclean exits and scaling, and without an operator.
 //!
-//! A day takes three virtual minutes, and every setting that defaults to a day is shortened to that.
-//! `POD_DAYS=365` runs a year instead of a month.
+//! A day takes three virtual minutes, and every setting that defaults to a day is shortened to
+//! that. `POD_DAYS=365` runs a year instead of a month.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

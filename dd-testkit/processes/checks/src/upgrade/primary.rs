@@ -1,5 +1,5 @@
-//! Checks the primary ports between two steps. Each version has a turn as the primary while the other
-//! one forwards.
+//! Checks the primary ports between two steps. Each version has a turn as the primary while the
+//! other one forwards.
 
 use std::path::Path;
 use std::process::Command;
