@@ -1,11 +1,7 @@
 //! What a client of the primary port has done since its last fence.
 
 use crdt_core::holds;
-use dd_redis_commands::keyspace::names::key_of;
 use dd_redis_protocol::Reply;
-
-use crate::command::Command;
-use crate::state::session::{ReplyMode, Session};
 
 /// Size in bytes of the writes that a connection may run between two fences. They become late
 /// writes if the primary is cut off.
@@ -17,7 +13,7 @@ const ARGUMENT_OVERHEAD: usize = 6;
 pub(crate) struct Unfenced {
     /// The size of the writes.
     batch: usize,
-    /// Whether there was a command that may not [reply early](Command::replies_early).
+    /// Whether there was a command that may not reply early.
     needs_fence: bool,
     /// The total length of the replies to the other commands, and the highest version of their
     /// keys.
@@ -26,30 +22,16 @@ pub(crate) struct Unfenced {
 }
 
 impl Unfenced {
-    /// Records that `session` has run the call `argv` of `command`, with a reply of `len` bytes.
-    pub(crate) fn add(
-        &mut self,
-        session: &Session,
-        command: Option<&Command>,
-        argv: &[&[u8]],
-        len: usize,
-    ) {
-        if command.is_some_and(Command::writes) {
-            let sizes = argv.iter().map(|arg| arg.len() + ARGUMENT_OVERHEAD);
-            self.batch += sizes.sum::<usize>();
-        }
-        let is_early = |it: &&Command| {
-            it.replies_early && it.accepts_argc(argv.len()) && session.reply_mode == ReplyMode::On
-        };
-        let Some(names) = command.filter(is_early).and_then(|it| it.keys_of(argv)) else {
-            self.needs_fence = true;
-            return;
-        };
-        let versions = session.shared.store.key_versions();
-        for name in names {
-            self.version = (self.version).max(versions.load(&key_of(session.database, name)));
-        }
+    /// Counts the write `argv` towards the batch.
+    pub(crate) fn add_write(&mut self, argv: &[&[u8]]) {
+        let sizes = argv.iter().map(|arg| arg.len() + ARGUMENT_OVERHEAD);
+        self.batch += sizes.sum::<usize>();
+    }
+
+    /// Records a reply of `len` bytes that shows nothing but keys with at most this `version`.
+    pub(crate) fn add_early_reply(&mut self, len: usize, version: u64) {
         self.early_len += len;
+        self.version = self.version.max(version);
     }
 
     /// Makes the next reply wait for a whole fence.
