@@ -45,6 +45,7 @@ mod lifecycle;
 #[cfg(feature = "listen")]
 mod listen;
 mod node_launcher;
+mod problem;
 #[cfg(feature = "listen")]
 mod secrets;
 mod shell;
@@ -89,7 +90,6 @@ pub use api::delivery::Delivered;
 pub use api::permit::{Permit, Refund, ReserveError};
 pub use api::presence::{Presence, PresenceChange, PresenceChanges, PresenceGuard};
 pub use api::quorum::{BarrierError, MAX_DEADLINE, Token};
-pub use api::readiness::Readiness;
 pub use api::snapshot::{Change, Snapshot};
 pub use api::subscription::{Subscription, SubscriptionAll};
 pub use api::transaction::Transaction;
@@ -114,16 +114,17 @@ pub use error::{StoreError, TryUpdateError};
 pub use key::{Key, Keys, OwnedKeys};
 pub use lifecycle::DistributedData;
 pub use lifecycle::error::{NotStarted, StartError};
+pub use problem::{Problem, ProblemKind, Severity};
 pub use state::backpressure::MAX_WRITE_WAIT;
 pub use state::diagnostics::{BarrierCounts, Repair};
 pub use state::disk::{DiskStatus, PersistError};
 pub use state::leases::SpendError;
 pub use state::member_log::MemberEvent;
 pub use state::memory::limit::MaxMemory;
+pub use state::readiness::Readiness;
 pub use state::subscribers::MAX_PENDING_KEYS;
 #[cfg(feature = "metrics")]
 pub use status::metrics;
-pub use status::problems::{Problem, ProblemKind, Severity};
 pub use status::profile::NodeProfile;
 pub use status::roles::RoleStatus;
 pub use status::stocks::StockStatus;

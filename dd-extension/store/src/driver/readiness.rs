@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dd_gossip::{Replica, Time};
 
-use crate::api::readiness::Readiness;
 use crate::driver::Driver;
 use crate::state::Inner;
+use crate::state::readiness::Readiness;
 
 /// Maximum time for which a cache that has caught up evicts before it serves clients. Peers with a
 /// higher limit may fill it as fast as it evicts.

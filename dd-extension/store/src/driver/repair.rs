@@ -5,10 +5,10 @@ use std::time::{Duration, SystemTime};
 use dd_gossip::{Changed, Damage, Replica, Time};
 use tokio::time::Instant;
 
-use crate::api::readiness::Readiness;
 use crate::driver::Driver;
 use crate::host;
 use crate::state::diagnostics::Repair;
+use crate::state::readiness::Readiness;
 use crate::wall_clock::wall;
 
 /// Minimum interval between repairs. Damage that recurs sooner has a cause that a reset can't fix.

@@ -23,14 +23,14 @@ use dd_gossip::{
 };
 
 use crate::api::Store;
-use crate::api::readiness::Readiness;
 use crate::cluster::certificate::CertificateState;
 use crate::error::StoreError;
+use crate::problem::Problem;
 use crate::state::diagnostics::{BarrierCounts, PrimaryStatus, Repair, TwoSecrets};
 use crate::state::disk::DiskStatus;
 use crate::state::histogram::Histogram;
 use crate::state::member_log::MemberEvent;
-use crate::status::problems::Problem;
+use crate::state::readiness::Readiness;
 use crate::status::profile::NodeProfile;
 use crate::status::roles::RoleStatus;
 use crate::status::stocks::StockStatus;
