@@ -97,6 +97,7 @@ pub struct StoreStatus {
     pub replica: Status,
     /// Whether this node is a [read replica](crate::Cluster::read).
     pub is_reader: bool,
+    #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
     pub(crate) readiness: Readiness,
     /// All known nodes, including this one, sorted by name. Nodes that left or were removed stay
     /// listed for a while. A read replica lists itself, its source and, as `down`, its candidate
@@ -217,6 +218,7 @@ pub struct StoreStatus {
     /// The roles that have ever had a leader, or that this node campaigns for or watches, by name.
     pub roles: Vec<RoleStatus>,
     /// The times of the commits to this node's disk, if it has one.
+    #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
     pub(crate) commit_times: Option<Histogram>,
     /// The typical commit time, and for how long it has been too long.
     pub(crate) slow_disk: Option<(Duration, Duration)>,
