@@ -388,8 +388,10 @@ fn a_blocked_client_is_only_served_after_a_fresh_fence() {
         let mut worker = admitted(cluster, 0).await;
         worker.send("BZPOPMIN jobs 0").await.unwrap();
         cluster.wait(1).await;
+        // The next periodic fence is a second away, so none is stalled when the job arrives.
+        ask(cluster, 0, "SET key value").await;
         cluster.isolate(&[0]);
-        cluster.wait(1).await;
+        sleep(Duration::from_millis(200)).await;
         // To the primary, this is the same as merging the write of a successor.
         cluster.call(0, "ZADD jobs 1 job").await;
         cluster.wait(1).await;
