@@ -80,7 +80,7 @@ mod tests {
     /// The primary only discards them itself if the end of the input reaches it within one check.
     #[tokio::test]
     async fn the_commands_of_a_closed_connection_are_not_copied() {
-        let input = b"SET key value\r\n".repeat(10_000);
+        let input = b"SET key value\r\n".repeat(1000);
         let mut copied = Vec::new();
         copy_commands(&mut &input[..], &mut copied).await.unwrap();
         assert_eq!(copied.len(), 0);

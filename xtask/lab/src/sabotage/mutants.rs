@@ -402,7 +402,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("query-expedites-pushes", "a node pushes its writes at once when a quorum read will wait for them", Test("dd-testkit/faults", "a_fence_does_not_wait_for_the_push_interval_of_other_nodes")),
     rule("connections-are-forwarded-once", "a forwarded connection is only served by the process that it names", Test("dd-testkit/faults", "a_forwarded_connection_only_reaches_the_process_that_it_names")),
     rule("forwarder-passes-on-last-replies", "a forwarder copies the replies in flight before it closes", Test("dd-testkit/faults", "a_stopping_forwarder_passes_on_a_job_that_is_in_flight")),
-    rule("forwarder-discards-abandoned-commands", "a forwarder does not copy the input of a closed connection", Test("dd-extension/primary", "the_commands_of_a_closed_connection_are_not_copied")),
+    rule("forwarder-discards-abandoned-commands", "a forwarder does not copy the input of a closed connection", UnitTest("dd-extension/primary", "the_commands_of_a_closed_connection_are_not_copied")),
     rule("down-forwarder-loses-its-connections", "the primary closes the connections of a forwarder that is down", Test("dd-testkit/faults", "the_primary_closes_the_connections_of_a_forwarder_that_is_down")),
     rule("blocked-client-prefers-earlier-keys", "a blocked client pops from the first of its keys that has data", Test("dd-extension/redis", "a_blocked_client_prefers_a_key_whose_change_is_not_reported_yet")),
     rule("blocked-clients-need-a-fresh-fence", "the primary serves a blocked client only while it may run commands", Test("dd-testkit/faults", "a_blocked_client_is_only_served_after_a_fresh_fence")),
