@@ -663,3 +663,28 @@ fn values_with_unrelated_histories_can_be_merged() {
     assert!(a.view().iter().eq([1, 2, 3]));
     assert_eq!(a.view(), b.view());
 }
+
+#[test]
+fn a_damaged_delta_cannot_make_a_value_unloadable() {
+    let encoded = |context: &crdt_core::Context| {
+        let mut w = crdt_core::codec::Writer::new();
+        context.encode(&mut w);
+        w.finish()
+    };
+    let mut sender = Causal::<OrSet<u64>>::new(crdt_core::ReplicaId::new(1, 1));
+    sender.update(|set| set.insert(&7)).unwrap();
+    sender.update(|set| set.remove(&7)).unwrap();
+    assert_eq!(sender.forget([]), 1);
+    // The delta still names the collected tombstone, but no longer requires its event.
+    let mut bytes = sender.delta_since(sender.context()).unwrap().encode();
+    let needs = encoded(sender.context());
+    let at = bytes
+        .windows(needs.len())
+        .position(|it| it == needs)
+        .unwrap();
+    bytes.splice(at..at + needs.len(), encoded(&crdt_core::Context::new()));
+
+    let mut receiver = Causal::<OrSet<u64>>::new(crdt_core::ReplicaId::new(2, 1));
+    receiver.apply(&Delta::load(&bytes).unwrap()).unwrap_err();
+    Causal::<OrSet<u64>>::resume(&receiver.encode(), receiver.replica()).unwrap();
+}

@@ -708,3 +708,27 @@ mod slow {
         assert_eq!([seen(&members, 0), seen(&members, 1)], [None, None]);
     }
 }
+
+#[test]
+fn a_rejected_first_message_does_not_erase_the_region_of_its_sender() {
+    const ROSTER: u8 = 1;
+    let swim = |at: usize| {
+        let (address, timing) = (format!("host{at}:7400"), SwimTiming::default());
+        Swim::new(Members::name(at), address, 1, at == 0, timing, 1).in_region("east".parse().ok())
+    };
+    let (mut founder, mut joiner, now) = (swim(0), swim(1), Time::ZERO);
+    let name = Members::name(1);
+    founder.handle_connected(now, &name);
+    joiner.handle_connected(now, &Members::name(0));
+    while let Some(message) = joiner.poll_message() {
+        founder.handle_message(now, &name, &message.bytes).unwrap();
+    }
+    let before = founder.members();
+    assert!(before[1].region.is_some());
+
+    founder.handle_disconnected(now, &name);
+    founder.handle_connected(now, &name);
+    let rejected = founder.handle_message(now, &name, &[ROSTER, 0xff]);
+    assert!(rejected.is_err());
+    assert_eq!(founder.members(), before);
+}

@@ -1,7 +1,7 @@
 //! The writes from which frames and data files are seeded, and the checks of an accepted state.
 
 use crdt_core::{List, LwwMap, LwwRegister, OrMap, OrSet, PnCounter, RemoveWinsSet};
-use dd_gossip::{DiskLog, Replica, Time, Transaction, UpdateError};
+use dd_gossip::{DiskLog, Opened, Replica, Time, Transaction, UpdateError};
 use dd_testkit::FaultyDisk;
 use dd_testkit::net::{WALL, assert_invariants};
 use dd_testkit::vectors::VectorType;
@@ -64,7 +64,10 @@ pub(crate) fn check(replica: &mut Replica) {
     let mut log = open().expect("an empty disk opens").log;
     log.commit(&replica.disk_snapshot())
         .expect("the state can be saved");
-    let restored = open().expect("the saved state opens").restored;
+    let Opened {
+        restored, notices, ..
+    } = open().expect("the saved state opens");
+    assert!(notices.is_empty(), "{notices:?}");
     let restored = restored.expect("the state was saved").state();
     assert_eq!(restored.context(), replica.context());
     assert_eq!(restored.root(), replica.state().root());
