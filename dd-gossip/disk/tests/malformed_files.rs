@@ -13,9 +13,17 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// Returns a unit with one event, and the context that has it.
 fn event() -> Result<(Unit, Context)> {
+    last_event(false)
+}
+
+/// Like [`event`]. If `is_removal` is set, the event removes an earlier one.
+fn last_event(is_removal: bool) -> Result<(Unit, Context)> {
     let mut keys = Causal::<OrMap<String, OrMap<String, PnCounter>>>::new(ReplicaId::new(1, 1));
     let done = keys.update(|keys| keys.entry("key").entry("shape").add(1))?;
-    let delta = done.delta.encode();
+    let delta = match is_removal {
+        true => keys.update(|keys| keys.remove("key"))?.delta.encode(),
+        false => done.delta.encode(),
+    };
     // The unit follows the format, the shape, two contexts and a floor.
     let mut r = Reader::new(&delta);
     r.byte()?;
@@ -79,12 +87,13 @@ fn errors(file: &[u8]) -> [Option<String>; 2] {
 }
 
 #[test]
-fn commit_whose_context_lacks_a_live_event_is_damage() -> Result<()> {
-    let (unit, context) = event()?;
-    assert_eq!(errors(&file(&unit, &context, None)?), [None, None]);
-    let damage = Some("found an event that is not in the context".to_owned());
-    let found = errors(&file(&unit, &Context::new(), None)?);
-    assert_eq!(found, [damage.clone(), damage]);
+fn commit_whose_context_lacks_a_live_event_or_a_tombstone_is_damage() -> Result<()> {
+    for (unit, context) in [last_event(false)?, last_event(true)?] {
+        assert_eq!(errors(&file(&unit, &context, None)?), [None, None]);
+        let damage = Some("found an event that is not in the context".to_owned());
+        let found = errors(&file(&unit, &Context::new(), None)?);
+        assert_eq!(found, [damage.clone(), damage]);
+    }
     Ok(())
 }
 

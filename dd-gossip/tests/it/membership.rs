@@ -710,7 +710,8 @@ mod slow {
 }
 
 #[test]
-fn a_rejected_first_message_does_not_erase_the_region_of_its_sender() {
+fn a_rejected_message_changes_no_region() {
+    const MEMBER_REGIONS: u8 = 12;
     const ROSTER: u8 = 1;
     let swim = |at: usize| {
         let (address, timing) = (format!("host{at}:7400"), SwimTiming::default());
@@ -731,4 +732,24 @@ fn a_rejected_first_message_does_not_erase_the_region_of_its_sender() {
     let rejected = founder.handle_message(now, &name, &[ROSTER, 0xff]);
     assert!(rejected.is_err());
     assert_eq!(founder.members(), before);
+
+    // A node that has not met the joiner learns its region from others, but only from a whole list.
+    let mut other = swim(2).resume(
+        &before
+            .iter()
+            .cloned()
+            .map(|mut it| {
+                it.region = None;
+                it
+            })
+            .collect::<Vec<_>>(),
+    );
+    let (from, node) = (Members::name(0), name.as_str().as_bytes());
+    let list = [&[MEMBER_REGIONS, node.len() as u8], node, b"\x04east"].concat();
+    let region = |swim: &Swim| swim.members()[1].region.clone();
+    let cut_short = [&list[..], &[9]].concat();
+    assert!(other.handle_message(now, &from, &cut_short).is_err());
+    assert_eq!(region(&other), None);
+    other.handle_message(now, &from, &list).unwrap();
+    assert_eq!(region(&other), before[1].region);
 }

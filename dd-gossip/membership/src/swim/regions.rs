@@ -81,10 +81,13 @@ impl Swim {
 
     pub(super) fn handle_member_regions(&mut self, body: &[u8]) -> Result<(), FrameError> {
         let mut r = Reader::new(body);
+        let mut regions = Vec::new();
         while r.remaining() > 0 {
             let node = text(r.bytes()?, MAX_NAME)?.parse();
             let node: NodeId = node.map_err(|_| DecodeError::Invalid("node name"))?;
-            let region = region_message::read(r.bytes()?)?;
+            regions.push((node, region_message::read(r.bytes()?)?));
+        }
+        for (node, region) in regions {
             // A node's own announcement is more recent.
             let is_first_hand = node == self.local || self.connected.contains_key(&node);
             let is_new = !is_first_hand && !self.regions.known.contains_key(&node);
