@@ -85,6 +85,14 @@ impl Replica {
         self.expiry.set_wall(&mut self.core, now, wall);
     }
 
+    /// Like [`set_wall`](Self::set_wall), but only if the clock has been set back. That is cheap enough
+    /// for every write, which could otherwise give a key a deadline that has already passed.
+    #[doc(hidden)]
+    #[inline]
+    pub fn check_wall(&mut self, now: Time, wall: u64) {
+        self.expiry.check_wall(&mut self.core, now, wall);
+    }
+
     /// Marks `node` as having nothing to send until its next timer expires.
     pub(super) fn settle_peer(&mut self, node: &NodeId) {
         let due = self

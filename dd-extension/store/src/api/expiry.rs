@@ -119,9 +119,10 @@ impl Store {
     #[doc(alias("TTL", "expire"))]
     pub fn expire_at<T>(&self, key: &Key<T>, at: Option<SystemTime>) -> Result<bool, StoreError> {
         self.check()?;
-        let (now, deadline) = (self.inner.now(), at.map(millis));
+        let (now, wall, deadline) = (self.inner.now(), wall(), at.map(millis));
         let mut replica = self.inner.lock_for_update()?;
-        let exists = replica.expire_at(now, wall(), key.as_bytes(), deadline)?;
+        replica.check_wall(now, wall);
+        let exists = replica.expire_at(now, wall, key.as_bytes(), deadline)?;
         drop(replica);
         self.inner.driver.wake();
         Ok(exists)

@@ -52,6 +52,14 @@ impl Expiry {
         core.keys.set_read_time(self.latest_read_time());
     }
 
+    /// Implements [`Replica::check_wall`](crate::Replica::check_wall).
+    #[inline]
+    pub(crate) fn check_wall(&mut self, core: &mut Core, now: Time, wall: u64) {
+        if self.cluster_clock.has_stepped_back(now, wall) {
+            self.set_wall(core, now, wall);
+        }
+    }
+
     /// Implements [`Replica::cluster_time`](crate::Replica::cluster_time).
     pub(crate) fn cluster_time(&self, core: &Core, now: Time) -> Option<u64> {
         self.cluster_clock.cluster_time(now, &core.peers)

@@ -174,6 +174,14 @@ impl ClusterClock {
         previous.map_or(0, |previous| clamped(origin - previous))
     }
 
+    /// Returns true if `wall` shows that the local clock has been set back since it was last set.
+    #[inline]
+    pub(crate) fn has_stepped_back(&self, now: Time, wall: u64) -> bool {
+        let origin = i128::from(wall) - now.since_start().as_millis() as i128;
+        (self.origin)
+            .is_some_and(|previous| origin < previous && !agree(clamped(origin - previous), 0))
+    }
+
     /// Recomputes the cluster clock from the readings in `poll`. `step` is how far the local wall
     /// clock has just jumped, in milliseconds.
     pub(crate) fn update(&mut self, now: Time, poll: &ClockReadings, step: i64) {

@@ -86,3 +86,18 @@ fn only_the_first_write_to_an_expired_key_waits_on_a_cut_off_node() {
         assert_eq!(waited, Duration::from_secs(2));
     });
 }
+
+#[test]
+fn a_key_that_is_written_right_after_a_clock_is_set_back_keeps_its_ttl() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.set_clock(2, 3000);
+        cluster.wait(30).await;
+        cluster.set_clock(2, 0);
+        cluster.call(2, "SET session ann EX 100").await;
+        cluster.wait(15).await;
+        for node in 0..3 {
+            let ttl = cluster.call(node, "TTL session").await.integer();
+            assert!((80..=90).contains(&ttl), "n{node}: {ttl}");
+        }
+    });
+}

@@ -92,6 +92,7 @@ impl ByteStore {
             then(&result);
             return (result, None);
         };
+        replica.check_wall(now, wall);
         // The driver holds changes back while the replica catches up after a reset.
         let watcher = watcher.filter(|_| replica.is_caught_up());
         let earlier = watcher.map(|watcher| (watcher, replica.take_changes()));
