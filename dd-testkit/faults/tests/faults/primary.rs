@@ -155,7 +155,9 @@ fn a_primary_that_wakes_from_a_pause_runs_no_buffered_command() {
 fn a_write_that_arrived_before_a_partition_does_not_run_long_after_it() {
     with_primary(Scenario::new(3), async |cluster| {
         let mut client = admitted(cluster, 0).await;
-        client.send("BRPOP nothing 2\nINCR late").await.unwrap();
+        // The pop times out before the next periodic fence stalls, which would hold it.
+        try_ask(&mut client, "SET key value").await.unwrap();
+        client.send("BRPOP nothing 0.5\nINCR late").await.unwrap();
         cluster.isolate(&[0]);
         assert_eq!(next(&mut client).await.unwrap(), Value::Null);
         next(&mut client).await.unwrap_err();
