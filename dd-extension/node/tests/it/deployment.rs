@@ -10,6 +10,7 @@ use crate::program::command;
 const COMPOSE: &str = "dd-extension/packaging/compose/compose.yaml";
 const COMPOSE_PRIMARY: &str = "dd-extension/packaging/compose/primary.yaml";
 const COMPOSE_DEFAULT: &str = "dd-extension/packaging/compose/primary-default.yaml";
+const WITH_ALL: (&str, &str) = ("DD_NODE_BOOTSTRAP_WITH_ALL", "true");
 const CHART: &str = "dd-extension/packaging/helm/dd-redis";
 const ONE_POD: &str = "statefulset.kubernetes.io/pod-name: ";
 /// A nonexistent directory to use for the secret files, so that the node fails before it opens any
@@ -255,14 +256,18 @@ fn helm_opens_the_primary_port_only_on_request() {
 fn helm_leads_the_default_service_to_a_durable_primary_on_request() {
     for values in ["", "primary.enabled=true"] {
         let manifests = render(values).unwrap();
-        assert_eq!(pod_variables(&manifests), BTreeMap::new());
+        assert_eq!(pod_variables(&manifests), [WITH_ALL].into());
         assert!(manifests.contains(ONE_POD) && manifests.contains("--redis=[::]:6379\n"));
     }
 
     let manifests = render("primary.default=true,probe=250,networkPolicy.enabled=true").unwrap();
     assert!(!manifests.contains("WARNING"), "{manifests}");
     assert_valid_pod(&manifests);
-    let variables = [("DD_NODE_ACKNOWLEDGE", "disk"), ("DD_NODE_PROBE", "250")];
+    let variables = [
+        WITH_ALL,
+        ("DD_NODE_ACKNOWLEDGE", "disk"),
+        ("DD_NODE_PROBE", "250"),
+    ];
     assert_eq!(pod_variables(&manifests), variables.into());
     assert!(!manifests.contains(ONE_POD));
     for (name, text) in [
@@ -289,6 +294,7 @@ fn helm_adds_tls_to_the_extra_arguments() {
     assert!(!manifests.contains("WARNING"), "{manifests}");
     assert_valid_pod(&manifests);
     let variables = [
+        WITH_ALL,
         ("DD_NODE_REDIS_CERT", "/tls/tls.crt"),
         ("DD_NODE_REDIS_KEY", "/tls/tls.key"),
     ];
