@@ -16,8 +16,6 @@ use crate::pieces;
 const NAMES: [&str; 4] = ["a", "b", "c", "r"];
 /// The first byte of an input that holds notes.
 const NOTES: u8 = NAMES.len() as u8;
-/// The first byte of a packet of the failure detector.
-const PACKET: u8 = 0;
 /// The unit of a delay.
 const TICK: Duration = Duration::from_millis(500);
 /// Size in bytes of the checksum that ends the notes.
@@ -70,15 +68,11 @@ impl Node {
         if !message.is_empty() {
             let (from, before) = (node(NAMES[from]), membership.members());
             if membership.handle_message(self.now, &from, message).is_err() {
-                // The failure detector applies the entries of a packet one by one. Those before the
-                // damage are ones that the sender could have sent alone.
-                if message[0] != PACKET {
-                    assert_eq!(
-                        membership.members(),
-                        before,
-                        "a rejected message had effect"
-                    );
-                }
+                assert_eq!(
+                    membership.members(),
+                    before,
+                    "a rejected message had effect"
+                );
                 membership.handle_disconnected(self.now, &from);
             }
         }

@@ -92,11 +92,6 @@ async fn lead(store: Store, log: Arc<Mutex<Log>>) {
     }
 }
 
-/// Number of writes over which their size is measured.
-const WRITES: u64 = 200;
-/// Bytes per name that three nodes send when each tells the others all its seals.
-const SEAL_EXCHANGE: u64 = 6 * 26;
-
 impl Service<'_> {
     fn running(&self) -> Vec<usize> {
         self.pods.running.keys().copied().collect()
@@ -160,6 +155,7 @@ impl Service<'_> {
     }
 
     async fn costs(&self) -> Costs {
+        const WRITES: u64 = 200;
         let bytes_sent = || self.pods.bytes_sent.load(Ordering::Relaxed);
         let measure = async |store: &Store| {
             let status = store.status().expect("the store runs");
@@ -234,10 +230,8 @@ fn run_for_days(has_disk: bool) {
         );
         for later in &costs {
             let new_names = later.names - first.names;
-            // One exchange can still fall among the measured writes.
-            let seals = SEAL_EXCHANGE * later.names / WRITES;
             assert!(
-                later.bytes_per_write <= first.bytes_per_write * 11 / 10 + seals,
+                later.bytes_per_write <= first.bytes_per_write * 11 / 10,
                 "{costs:?}"
             );
             assert!(later.tombstones <= 2 * first.tombstones + 20, "{costs:?}");
