@@ -3,7 +3,7 @@
 
 // These two are re-exports, because a type alias does not carry the constructor of a unit or tuple
 // struct. A re-export can't be deprecated.
-pub use crate::causal::MissingEvents as Behind;
+pub use crate::delta::MissingEvents as Behind;
 pub use crate::saved_format::DuplicateReplicaId as UsedId;
 
 #[deprecated(note = "renamed to `ClockDriftError`")]
