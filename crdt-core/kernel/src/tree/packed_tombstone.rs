@@ -133,15 +133,27 @@ impl<'a> PackedTombstone<'a> {
     /// Returns `true` if this tombstone makes `other`, which is at or below it, redundant.
     pub(crate) fn covers(self, other: &Tombstone) -> bool {
         // `other` is usually the newer one, and has seen more.
-        let has_seen_newest =
-            |(origin, seqs): (ReplicaId, &Seqs)| self.has_seen(Dot::new(origin, seqs.max()));
         let first_run = other.cuts.keys().next();
-        other.seen.iter().all(has_seen_newest)
+        self.has_seen_newest_of(&other.seen)
             && first_run.is_none_or(|run| self.cuts_run(run.replica, run.start))
             && {
                 let Tombstone { seen, cuts, .. } = self.decode();
                 other.is_covered_by(&seen, &cuts)
             }
+    }
+
+    /// Returns `true` if the removal saw the newest event of each origin in `events`.
+    fn has_seen_newest_of(self, events: &Context) -> bool {
+        // Both are sorted by origin, so one pass is enough.
+        let mut newest = events.iter().map(|(origin, seqs)| Dot::new(origin, seqs.max()));
+        let mut wanted = newest.next();
+        self.for_each_seen(|origin, entry| {
+            // A seal can cover several origins.
+            while wanted.is_some_and(|dot| entry.contains(origin, dot)) {
+                wanted = newest.next();
+            }
+        });
+        wanted.is_none()
     }
 
     /// Returns the number of cuts, and the bytes that hold them.
