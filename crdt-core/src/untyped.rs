@@ -3,32 +3,28 @@
 //! Code that does not depend on the value's type lives here, so that it is not monomorphized for
 //! every type and update closure.
 
-use alloc::vec::Vec;
+use core::ops::Bound;
 
 use dd_crdt_causality::VersionVector;
 use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
-use dd_crdt_kernel::{DotStore, Limits, Tombstone, UnitBuilder};
+use dd_crdt_kernel::{DotStore, Limits, Tombstone, Unit, UnitBuilder};
 
+use crate::collection::{Collector, MAX_TOMBSTONES};
 use crate::delta::{ApplyError, MissingEvents, Parts};
 use crate::saved_format::DuplicateReplicaId;
-use crate::{Context, Dot, ReplicaId, Timestamp, reused_id};
-
-/// Number of tombstones above which a [`Causal`] collects them automatically after an update.
-///
-/// A replica that is missing a collected removal can no longer catch up from deltas, and has to
-/// merge the whole value. Tombstones that removed other replicas' counter increments are exempt,
-/// and are kept until [`Causal::forget`] collects them.
-pub const MAX_TOMBSTONES: usize = 1024;
+use crate::{Context, Dot, Name, ReplicaId, Timestamp, reused_id};
 
 pub(crate) struct Untyped {
     pub(crate) store: DotStore,
     pub(crate) replica: ReplicaId,
     pub(crate) clock: Timestamp,
+    pub(crate) collector: Collector,
 }
 
 impl Untyped {
     pub(crate) fn new(store: DotStore, replica: ReplicaId, clock: Timestamp) -> Self {
         Self {
+            collector: Collector::new(&store),
             store,
             replica,
             clock,
@@ -41,12 +37,8 @@ impl Untyped {
     pub(crate) fn updated(&mut self, clock: Timestamp) -> DotStore {
         self.clock = self.clock.max(clock);
         let store = self.store.clone();
-        if self.store.tombstone_count() > MAX_TOMBSTONES {
-            let replica = self.replica;
-            let own =
-                |tombstone: &Tombstone| tombstone.cuts.keys().all(|key| key.replica == replica);
-            self.store.forget(|_, _, tombstone| own(tombstone));
-        }
+        self.collector
+            .enforce(MAX_TOMBSTONES, &mut self.store, self.replica);
         store
     }
 
@@ -129,41 +121,22 @@ impl Untyped {
         if self.store.is_behind_floor(context) {
             return Err(MissingEvents);
         }
-        let mut paths = Vec::new();
-        self.store
-            .root()
-            .visit(&mut Vec::new(), &mut |path, entry| {
-                if !context.contains(entry.dot) {
-                    paths.push(path.into());
-                }
-            });
-        paths.extend(self.store.tombstones().map(|(path, _)| path));
-        paths.sort_unstable();
-        paths.dedup();
-        let mut unit = UnitBuilder::new(&self.store, context);
-        for path in &paths {
-            unit.piece(path);
-        }
         Ok(Parts {
-            unit: unit.finish(),
+            unit: self.missing_from(context),
             needs: context.clone(),
             brings: self.store.context().difference(context),
             floor: self.store.floor().clone(),
         })
     }
 
-    pub(crate) fn forget(&mut self, others: &[&Context]) -> usize {
-        let stable = |mine: &Context, tombstone: &Tombstone| {
-            let has_all_of = |origin| {
-                let mine = mine.restrict([origin]);
-                let all = |theirs: &&Context| theirs.restrict([origin]).is_subset(&mine);
-                others.iter().all(all)
-            };
-            others.iter().all(|theirs| theirs.contains(tombstone.dot))
-                && tombstone.cuts.keys().all(|key| has_all_of(key.replica))
-        };
+    /// Returns the live events and tombstones that `context` is missing.
+    pub(crate) fn missing_from(&self, context: &Context) -> Unit {
+        let mut unit = UnitBuilder::new(&self.store, context);
+        let mut budget = usize::MAX;
+        let mut add = |path: &[Name], _| _ = unit.piece(&path.into());
         self.store
-            .forget(|mine, _, tombstone| stable(mine, tombstone))
+            .for_each_missing(context, .., Bound::Unbounded, &mut budget, &mut add);
+        unit.finish()
     }
 
     pub(crate) fn encode(&self, w: &mut Writer) {

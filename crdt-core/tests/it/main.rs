@@ -4,6 +4,7 @@ mod api;
 mod atomic_groups;
 mod cases;
 mod clock;
+mod collection;
 mod context;
 mod cow_map;
 mod edit;
