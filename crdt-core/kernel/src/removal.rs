@@ -253,11 +253,14 @@ impl DotStore {
         observer: &mut dyn ChangeObserver,
     ) {
         if pending.value.is_some() || !self.remove_key(path, pending.tombstone, observer) {
+            for (key, cut) in self.carried_cuts(path, pending.tombstone) {
+                self.cut(&key, cut, observer);
+            }
             self.apply_any_removal(path, pending, observer);
         }
     }
 
-    /// The general path of [`apply_removal`](Self::apply_removal).
+    /// The general path of [`apply_removal`](Self::apply_removal), without the carried cuts.
     pub(super) fn apply_any_removal(
         &mut self,
         path: &[Name],
@@ -265,9 +268,6 @@ impl DotStore {
         observer: &mut dyn ChangeObserver,
     ) {
         let tombstone = pending.tombstone;
-        for (key, cut) in self.carried_cuts(path, tombstone) {
-            self.cut(&key, cut, observer);
-        }
         let lookup = self.lookup(path);
         let is_known = lookup.above().any(|other| other.covers(tombstone));
         let clears = lookup.node.is_some_and(|node| node.has_any_children())
@@ -416,8 +416,11 @@ impl DotStore {
             }
         }
         let (mut unchanged, before) = (Unchanged(true), self.removal_count());
-        if self.context.contains(tombstone.dot) {
-            self.apply_removal(path, &PendingRemoval::new(tombstone), &mut unchanged);
+        // Cuts were carried over to heirs when they arrived. If a peer's events contradicted each
+        // other, doing so again in another order could give another result.
+        if self.context.contains(tombstone.dot) && !self.remove_key(path, tombstone, &mut unchanged)
+        {
+            self.apply_any_removal(path, &PendingRemoval::new(tombstone), &mut unchanged);
         }
         if unchanged.0 && self.removal_count() == before + 1 {
             Ok(())

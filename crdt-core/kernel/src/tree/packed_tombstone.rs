@@ -145,7 +145,9 @@ impl<'a> PackedTombstone<'a> {
     /// Returns `true` if the removal saw the newest event of each origin in `events`.
     fn has_seen_newest_of(self, events: &Context) -> bool {
         // Both are sorted by origin, so one pass is enough.
-        let mut newest = events.iter().map(|(origin, seqs)| Dot::new(origin, seqs.max()));
+        let mut newest = events
+            .iter()
+            .map(|(origin, seqs)| Dot::new(origin, seqs.max()));
         let mut wanted = newest.next();
         self.for_each_seen(|origin, entry| {
             // A seal can cover several origins.

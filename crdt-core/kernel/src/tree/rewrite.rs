@@ -206,25 +206,54 @@ impl<'r> Rewrite<'r> {
             };
         };
         event.value = value(Some(run)).map(ValueRef::Run);
-        if existing.seq == event.seq {
-            event.removal = existing.removal;
-        } else if existing.removal.is_some() {
-            let value = None;
-            self.replace(None, Some(&Event { value, ..existing }));
-        }
-        // Copy any other events from this origin that sort between the old and the new dot.
-        let mut rest = EventHeaders(events.0);
-        let mut end = previous.len() - rest.0.len();
-        while let Some(other) = rest.next() {
-            if other.origin != event.origin || other.seq > event.seq {
-                break;
-            }
-            let next = previous.len() - rest.0.len();
-            self.scratch.events.raw(&previous[end..next]);
-            end = next;
+        // Usually the run is the newest event of its origin here, and is replaced in place.
+        let next = EventHeaders(events.0).next();
+        let is_newest = next.is_none_or(|next| next.origin != event.origin);
+        if !is_newest || existing.seq > event.seq || existing.removal.is_some() {
+            return self.move_run(previous, existing, event);
         }
         self.replace(Some(&existing), Some(&event));
-        start..end
+        start..previous.len() - events.0.len()
+    }
+
+    /// Replaces the run of `existing` with that of `event`, wherever the two dots sort. All
+    /// tombstones stay with their dots.
+    #[cold]
+    fn move_run<'a>(
+        &mut self,
+        previous: &'a [u8],
+        existing: Event<'a>,
+        mut event: Event<'a>,
+    ) -> Range<usize> {
+        let dot = event.dot(self.tables);
+        let mut rest = Events(previous).peekable();
+        while let Some(other) = rest.next_if(|other| other.dot(self.tables) < dot) {
+            self.copy_without_run(other, existing);
+        }
+        if let Some(same) = rest.next_if(|other| other.dot(self.tables) == dot) {
+            event.removal = same.removal;
+            if same.seq != existing.seq {
+                self.replace(Some(&same), None);
+            }
+        }
+        self.replace(Some(&existing), Some(&event));
+        rest.for_each(|other| self.copy_without_run(other, existing));
+        0..previous.len()
+    }
+
+    /// Copies `event`. If it is `run`, which the caller replaces, only its tombstone is kept.
+    fn copy_without_run(&mut self, event: Event<'_>, run: Event<'_>) {
+        if (event.origin, event.seq) == (run.origin, run.seq) {
+            self.replace(
+                None,
+                Some(&Event {
+                    value: None,
+                    ..event
+                }),
+            );
+        } else {
+            event.write(&mut self.scratch.events);
+        }
     }
 
     /// Accounts for dropping all descendants, which `below` summarizes. The observer must have been
