@@ -13,6 +13,7 @@ mod field_names;
 mod finger;
 mod former_names;
 mod golden;
+mod impossible_events;
 mod large;
 mod leaf;
 mod list;

@@ -4,6 +4,7 @@
 pub(crate) mod any;
 pub(crate) mod catching_up;
 pub(crate) mod oracle;
+pub(crate) mod random;
 pub(crate) mod subject;
 pub(crate) mod world;
 
