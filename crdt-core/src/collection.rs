@@ -5,14 +5,17 @@
 
 use alloc::collections::BTreeMap;
 
+use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
 use dd_crdt_kernel::{DotStore, Tombstone};
 
+use crate::context_index::ContextIndex;
 use crate::{Context, ReplicaId};
 
 /// Number of tombstones above which a [`Causal`](crate::Causal) collects the older ones.
 ///
 /// A replica that is missing a collected removal can no longer catch up from deltas, and has to
-/// merge the whole value.
+/// merge the whole value. A value that uses [`sync_message`](crate::Causal::sync_message) raises the
+/// limit to its number of live entries, because sending that many removals is still cheaper.
 ///
 /// Tombstones that removed other replicas' counter increments are exempt. They do not count towards
 /// the limit, and are kept until [`forget`](crate::Causal::forget) collects them. To keep removals
@@ -41,6 +44,22 @@ impl Collector {
             scanned: store.tombstone_count(),
             exempt: 0,
         }
+    }
+
+    pub(crate) fn encode(&self, index: &ContextIndex<'_>, w: &mut Writer) {
+        index.encode_context(&self.old_events, w);
+        w.count(self.scanned);
+    }
+
+    pub(crate) fn decode(
+        index: &ContextIndex<'_>,
+        r: &mut Reader<'_>,
+    ) -> Result<Self, DecodeError> {
+        Ok(Self {
+            old_events: index.decode_context(r)?,
+            scanned: usize::try_from(r.varint()?).unwrap_or(usize::MAX),
+            exempt: 0,
+        })
     }
 
     /// Collects tombstones if more than `limit` are not exempt. `local` is this replica's id.

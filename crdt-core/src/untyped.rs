@@ -11,20 +11,25 @@ use dd_crdt_kernel::{DotStore, Limits, Tombstone, Unit, UnitBuilder};
 
 use crate::collection::{Collector, MAX_TOMBSTONES};
 use crate::delta::{ApplyError, MissingEvents, Parts};
+use crate::digest::Digest;
 use crate::saved_format::DuplicateReplicaId;
 use crate::{Context, Dot, Name, ReplicaId, Timestamp, reused_id};
 
+#[derive(Clone)]
 pub(crate) struct Untyped {
     pub(crate) store: DotStore,
     pub(crate) replica: ReplicaId,
     pub(crate) clock: Timestamp,
     pub(crate) collector: Collector,
+    /// Must observe every change to the live entries of `store`.
+    pub(crate) digest: Digest,
 }
 
 impl Untyped {
     pub(crate) fn new(store: DotStore, replica: ReplicaId, clock: Timestamp) -> Self {
         Self {
             collector: Collector::new(&store),
+            digest: Digest::default(),
             store,
             replica,
             clock,
@@ -34,12 +39,24 @@ impl Untyped {
     /// Finishes an update: advances the clock and collects excess tombstones.
     ///
     /// Returns a snapshot of the store from before the collection.
-    pub(crate) fn updated(&mut self, clock: Timestamp) -> DotStore {
+    pub(crate) fn updated(&mut self, clock: Timestamp, has_peers: bool) -> DotStore {
         self.clock = self.clock.max(clock);
         let store = self.store.clone();
-        self.collector
-            .enforce(MAX_TOMBSTONES, &mut self.store, self.replica);
+        self.collect_excess(has_peers);
         store
+    }
+
+    /// Enforces [`MAX_TOMBSTONES`].
+    pub(crate) fn collect_excess(&mut self, has_peers: bool) {
+        let limit = match has_peers {
+            true => MAX_TOMBSTONES.max(self.store.dot_count()),
+            false => MAX_TOMBSTONES,
+        };
+        self.collector.enforce(limit, &mut self.store, self.replica);
+    }
+
+    pub(crate) fn digest(&mut self) -> u64 {
+        self.digest.get(&mut self.store)
     }
 
     pub(crate) fn merge(&mut self, other: &Self) -> Result<(), DuplicateReplicaId> {
@@ -66,11 +83,18 @@ impl Untyped {
         if other.context().is_subset(self.store.context()) {
             return Ok(());
         }
+        self.join(other)?;
+        self.clock = self.clock.max(clock);
+        Ok(())
+    }
+
+    /// Merges `other`, unless it mentions events with our id that we did not generate.
+    pub(crate) fn join(&mut self, other: &DotStore) -> Result<(), DuplicateReplicaId> {
         let tombstones = other.tombstones();
         let seen = tombstones.map(|(_, tombstone)| newest_seen(&tombstone, self.replica));
         self.check_local_seq(seen.fold(other.context().max(self.replica), u64::max))?;
         self.store.join(other);
-        self.clock = self.clock.max(clock);
+        self.digest.invalidate();
         Ok(())
     }
 
@@ -91,14 +115,27 @@ impl Untyped {
         Ok(())
     }
 
-    pub(crate) fn apply(&mut self, parts: &Parts) -> Result<(), ApplyError> {
+    /// Fails if `context` or `unit` mentions an event with our id that we did not generate.
+    pub(crate) fn check_local_events(
+        &self,
+        context: &Context,
+        unit: &Unit,
+    ) -> Result<(), DuplicateReplicaId> {
         let own = self.replica;
-        let dots = parts.unit.dots().filter(|dot| dot.replica == own);
-        let newest = [&parts.brings, &parts.needs].map(|events| events.max(own));
-        let tombstones = parts.unit.tombstones.iter();
-        let seen = tombstones.map(|(_, tombstone)| newest_seen(tombstone, own));
-        let newest = dots.map(|dot| dot.seq).chain(newest).chain(seen).max();
-        self.check_local_seq(newest.unwrap_or(0))?;
+        let written = unit
+            .dots()
+            .filter(|dot| dot.replica == own)
+            .map(|dot| dot.seq);
+        let seen = unit
+            .tombstones
+            .iter()
+            .map(|(_, tombstone)| newest_seen(tombstone, own));
+        self.check_local_seq(written.chain(seen).fold(context.max(own), u64::max))
+    }
+
+    pub(crate) fn apply(&mut self, parts: &Parts) -> Result<(), ApplyError> {
+        self.check_local_seq(parts.needs.max(self.replica))?;
+        self.check_local_events(&parts.brings, &parts.unit)?;
         if let Some(id) = reused_id::find_in_unit(&self.store, &parts.unit) {
             return Err(DuplicateReplicaId(id).into());
         }
@@ -112,7 +149,7 @@ impl Untyped {
         if !parts.needs.is_subset(context) || !has_floor {
             return Err(MissingEvents.into());
         }
-        self.store.apply(&parts.unit, &mut ());
+        self.store.apply(&parts.unit, &mut self.digest);
         self.store.merge_context(&parts.brings, &parts.floor);
         Ok(())
     }
@@ -141,15 +178,27 @@ impl Untyped {
 
     pub(crate) fn encode(&self, w: &mut Writer) {
         self.store.context().encode(w);
+        self.encode_contents(w);
+    }
+
+    /// Writes the whole value, apart from its context.
+    pub(crate) fn encode_contents(&self, w: &mut Writer) {
         self.store.floor().encode(w);
         self.store.encode_whole(w);
     }
 }
 
-/// Decodes the rest of `r` as a whole value.
-pub(crate) fn load_store(mut r: Reader<'_>) -> Result<DotStore, DecodeError> {
-    let context = Context::decode(&mut r)?;
-    let floor = VersionVector::decode(&mut r)?;
+/// Reads the output of [`Untyped::encode`].
+pub(crate) fn decode_store(r: &mut Reader<'_>) -> Result<DotStore, DecodeError> {
+    decode_contents(Context::decode(r)?, r)
+}
+
+/// Reads the output of [`Untyped::encode_contents`].
+pub(crate) fn decode_contents(
+    context: Context,
+    r: &mut Reader<'_>,
+) -> Result<DotStore, DecodeError> {
+    let floor = VersionVector::decode(r)?;
     if !floor
         .iter()
         .all(|(o, seq)| context.contains(Dot::new(o, seq)))
@@ -158,11 +207,10 @@ pub(crate) fn load_store(mut r: Reader<'_>) -> Result<DotStore, DecodeError> {
             "a collected tombstone outside of the context",
         ));
     }
-    let store = DotStore::decode_whole(&mut r, &Limits::default(), context, floor)?;
+    let store = DotStore::decode_whole(r, &Limits::default(), context, floor)?;
     if store.atomic_group_count() > 0 {
         return Err(DecodeError::Invalid("a transaction within one value"));
     }
-    r.finish()?;
     Ok(store)
 }
 

@@ -1,0 +1,190 @@
+//! The encoding of the changes in a sync message.
+//!
+//! This is the kernel's encoding of a [`Unit`], without what the receiver can look up in the
+//! sender's context. A tombstone lists all earlier writers of its path, nearly always with the same
+//! events as that context, and would otherwise grow by 20 bytes with each of them.
+//!
+//! ```text
+//! changes = base origins unit implied*
+//! base    = context: the events that the receiver must already have
+//! origins = positions, count id*: the unit's list of origins
+//! unit    = the encoded unit after its list of origins
+//! implied = positions, for each tombstone: the entries to add to the events that it saw
+//! ```
+//!
+//! [`crate::context_index`] defines `context` and `positions`.
+
+use alloc::vec::Vec;
+
+use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
+use dd_crdt_kernel::{Limits, MAX_ITEMS, Unit};
+
+use crate::context_index::{ContextIndex, heap_bytes};
+use crate::delta::check_unit;
+use crate::{Context, ReplicaId};
+
+/// Maximum heap size in bytes of the implied entries of one message, beyond one copy of the sender's
+/// context. Three bytes can imply all of it, so a small message could otherwise exhaust the memory.
+/// A sender writes further tombstones in full.
+const MAX_IMPLIED_BYTES: usize = 2 * 1024 * 1024;
+
+/// The events that bring a replica from `base` to the sender's context.
+pub(super) struct Changes {
+    pub(super) base: Context,
+    pub(super) unit: Unit,
+}
+
+impl Changes {
+    /// Encodes the changes for a receiver that knows the sender's `context`. Returns `None` if they
+    /// are too many to decode at once.
+    pub(super) fn encode(mut self, context: &Context) -> Option<Vec<u8>> {
+        let tombstones = self.unit.tombstones.iter();
+        let removed: usize = tombstones.map(|(_, it)| 1 + it.cuts.len()).sum();
+        if self.unit.adds.len() + removed > MAX_ITEMS {
+            return None;
+        }
+        let index = ContextIndex::new(context);
+        let mut implied = Writer::new();
+        let mut budget = MAX_IMPLIED_BYTES + heap_bytes(context);
+        for (_, tombstone) in &mut self.unit.tombstones {
+            let mut positions = Vec::new();
+            if let Some(left) = budget.checked_sub(heap_bytes(&tombstone.seen)) {
+                budget = left;
+                positions = take_implied(&mut tombstone.seen, &index);
+            }
+            ContextIndex::encode_positions(&positions, &mut implied);
+        }
+        let mut unit = Writer::new();
+        self.unit.encode(&mut unit);
+        let mut unit = Reader::new(unit.written());
+        let mut known = Vec::new();
+        let mut unknown = Vec::new();
+        for id in decode_ids(&mut unit).ok()? {
+            match index.find(id) {
+                Some((at, _)) => known.push(at),
+                None => unknown.push(id),
+            }
+        }
+
+        let mut w = Writer::new();
+        index.encode_context(&self.base, &mut w);
+        ContextIndex::encode_positions(&known, &mut w);
+        encode_ids(&unknown, &mut w);
+        w.raw(unit.rest());
+        w.raw(implied.written());
+        Some(w.finish())
+    }
+
+    /// Decodes the changes of a sender with the given `context`.
+    pub(super) fn decode(bytes: &[u8], context: &Context) -> Result<Self, DecodeError> {
+        let index = ContextIndex::new(context);
+        let mut r = Reader::new(bytes);
+        let base = index.decode_context(&mut r)?;
+        let known = index.decode_positions(&mut r)?;
+        let mut origins = decode_ids(&mut r)?;
+        origins.extend(known.into_iter().map(|(id, _)| id));
+        origins.sort_unstable();
+        let mut rest = Writer::new();
+        encode_ids(&origins, &mut rest);
+        rest.raw(r.rest());
+
+        let mut r = Reader::new(rest.written());
+        let mut unit = Unit::decode(&mut r, &Limits::default())?;
+        let mut budget = MAX_IMPLIED_BYTES + heap_bytes(context);
+        for (_, tombstone) in &mut unit.tombstones {
+            let implied = index.decode_part(&mut r)?;
+            budget = budget
+                .checked_sub(heap_bytes(&implied))
+                .ok_or(DecodeError::Limit("replica ids in tombstones"))?;
+            tombstone.seen.union(&implied);
+        }
+        r.finish()?;
+        check_unit(&unit)?;
+        if !unit.dots().all(|dot| context.contains(dot)) {
+            return Err(DecodeError::Invalid("an event outside of the context"));
+        }
+        Ok(Self { base, unit })
+    }
+}
+
+/// Removes the entries of `seen` that equal those of `index`, and returns their positions.
+fn take_implied(seen: &mut Context, index: &ContextIndex<'_>) -> Vec<usize> {
+    let mut positions = Vec::new();
+    let mut kept = Context::new().with_seals_of(seen);
+    for (id, seqs) in seen.iter() {
+        match index.find(id) {
+            Some((at, indexed)) if indexed == seqs => positions.push(at),
+            _ => kept.set(id, seqs.clone()),
+        }
+    }
+    *seen = kept;
+    positions
+}
+
+fn encode_ids(ids: &[ReplicaId], w: &mut Writer) {
+    w.count(ids.len());
+    for id in ids {
+        w.raw(&id.to_bytes());
+    }
+}
+
+fn decode_ids(r: &mut Reader<'_>) -> Result<Vec<ReplicaId>, DecodeError> {
+    (0..r.count()?)
+        .map(|_| r.array().map(ReplicaId::from_bytes))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dd_crdt_kernel::{Cuts, Tombstone};
+
+    use super::*;
+    use crate::{Dot, Name};
+
+    const IDS: usize = 1024;
+    /// The number of tombstones that may imply the whole context.
+    const ALLOWED: usize = MAX_IMPLIED_BYTES / (32 * IDS) + 1;
+
+    fn dot(n: usize) -> Dot {
+        Dot::new(ReplicaId::new(n as u64, 1), 1)
+    }
+
+    fn removals(count: usize, seen: &Context) -> Changes {
+        let mut unit = Unit::default();
+        for n in 0..count {
+            let tombstone = Tombstone {
+                dot: dot(n),
+                seen: seen.clone(),
+                cuts: Cuts::default(),
+            };
+            unit.tombstones
+                .push(([Name::new(&n.to_be_bytes())].into(), tombstone));
+        }
+        Changes {
+            base: Context::new(),
+            unit,
+        }
+    }
+
+    #[test]
+    fn a_sender_writes_tombstones_beyond_the_limit_in_full() {
+        let context = (0..IDS).map(dot).collect();
+        let bytes = removals(ALLOWED + 1, &context).encode(&context).unwrap();
+        let decoded = Changes::decode(&bytes, &context).unwrap();
+        assert!(decoded.unit == removals(ALLOWED + 1, &context).unit);
+    }
+
+    #[test]
+    fn a_small_message_cannot_imply_more_than_the_limit() {
+        let context = (0..IDS).map(dot).collect();
+        let mut all = Writer::new();
+        ContextIndex::encode_positions(&Vec::from_iter(0..IDS), &mut all);
+        let error = DecodeError::Limit("replica ids in tombstones");
+        for (count, expected) in [(ALLOWED, None), (ALLOWED + 1, Some(error))] {
+            let mut bytes = removals(count, &Context::new()).encode(&context).unwrap();
+            bytes.truncate(bytes.len() - count);
+            bytes.extend(all.written().repeat(count));
+            assert_eq!(Changes::decode(&bytes, &context).err(), expected);
+        }
+    }
+}

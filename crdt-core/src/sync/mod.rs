@@ -1,0 +1,179 @@
+//! Syncs a value with its peers, over channels that lose, repeat, reorder and damage messages.
+//!
+//! 1. Each message describes its sender's context, by a hash and the entries that the receiver has
+//!    not acknowledged. A receiver that can't work the context out says so, and gets all entries.
+//! 2. Each message carries everything that is missing from the receiver's last known context. It
+//!    therefore replaces all earlier ones, and has the effect of merging the sender's whole value.
+//!    If the tombstones for that are gone, it carries the whole value.
+//! 3. Each message has a digest of its sender's live entries. If the contexts are equal after a merge
+//!    and the digests are not, the receiver undoes the merge, and asks for the whole value.
+//! 4. If that value contradicts ours, the replicas have diverged. We tell the peer, and exchange no
+//!    data with it until its session changes.
+//!
+//! Acknowledgements never cause tombstone collection. A peer can be restored from a backup, and a
+//! counter's reset would then be lost.
+
+mod changes;
+mod error;
+mod header;
+mod peer;
+mod peers;
+
+use alloc::vec::Vec;
+
+use dd_crdt_encoding::codec::{Reader, Writer};
+
+use self::changes::Changes;
+pub use self::error::SyncError;
+use self::header::{Body, Header, Session, Verdict};
+use self::peer::Peer;
+pub(crate) use self::peers::Peers;
+pub use self::peers::{MAX_PEER_BYTES, MAX_SAVED_PEERS};
+use crate::digest::Digest;
+use crate::saved_format::LoadError;
+use crate::untyped::{Untyped, decode_contents};
+use crate::{Context, VersionVector, reused_id};
+
+impl Peers {
+    pub(crate) fn needs_sync(&self, name: &str, ours: &Context) -> bool {
+        self.get(name).is_none_or(|peer| peer.needs_sync(ours))
+    }
+
+    /// Writes the next message about `value` for the peer `name`.
+    pub(crate) fn send(&mut self, name: &str, value: &mut Untyped, w: &mut Writer) {
+        self.on_send(name, |peer| {
+            let (body, bytes) = body_for(peer, value);
+            let digest = value.digest();
+            let session = Session::of(value.replica);
+            peer.next_header(session, value.store.context(), digest, body, bytes.len())
+                .encode(w);
+            w.raw(&bytes);
+        });
+    }
+
+    /// Merges the message in `r` from the peer `name` into `value`.
+    pub(crate) fn receive(
+        &mut self,
+        name: &str,
+        value: &mut Untyped,
+        mut r: Reader<'_>,
+    ) -> Result<(), SyncError> {
+        let header = Header::decode(&mut r).map_err(LoadError::from)?;
+        self.on_receive(name, |peer| {
+            let result = handle_message(peer, value, &header, r.rest());
+            match result {
+                Err(SyncError::Diverged) => peer.our_verdict = Verdict::Diverged,
+                Err(_) => peer.our_verdict = Verdict::Suspect,
+                Ok(()) => {}
+            }
+            result
+        })
+    }
+}
+
+fn body_for(peer: &Peer, value: &Untyped) -> (Body, Vec<u8>) {
+    let ours = value.store.context();
+    let wants_whole = peer.their_verdict == Verdict::Suspect;
+    let theirs = match peer.ready_for_data() {
+        Some(theirs) if wants_whole || !ours.is_subset(theirs) => theirs,
+        _ => return (Body::Empty, Vec::new()),
+    };
+    // For an empty peer, the whole value is no larger, and much cheaper to encode and merge.
+    if !wants_whole && !theirs.is_empty() && !value.store.is_behind_floor(theirs) {
+        let changes = Changes {
+            base: intersection(ours, theirs),
+            unit: value.missing_from(theirs),
+        };
+        if let Some(bytes) = changes.encode(ours) {
+            return (Body::Changes, bytes);
+        }
+    }
+    let mut w = Writer::new();
+    value.encode_contents(&mut w);
+    (Body::Whole, w.finish())
+}
+
+fn intersection(ours: &Context, theirs: &Context) -> Context {
+    match theirs.is_subset(ours) {
+        true => theirs.clone(),
+        false => theirs.difference(&theirs.difference(ours)),
+    }
+}
+
+fn handle_message(
+    peer: &mut Peer,
+    value: &mut Untyped,
+    header: &Header,
+    body: &[u8],
+) -> Result<(), SyncError> {
+    let theirs = peer.handle_header(header, Session::of(value.replica), value.store.context());
+    if [peer.our_verdict, peer.their_verdict].contains(&Verdict::Diverged) {
+        return Err(SyncError::Diverged);
+    }
+    let Some(theirs) = theirs else {
+        return Ok(());
+    };
+    // Cloning takes O(1), and lets us check the result before we keep it.
+    let mut merged = value.clone();
+    match header.body {
+        Body::Whole => {
+            if merge_whole(&mut merged, &theirs, body).is_none() {
+                return Err(match peer.may_have_restarted() {
+                    true => SyncError::Rejected,
+                    false => SyncError::Diverged,
+                });
+            }
+            peer.our_verdict = Verdict::Consistent;
+        }
+        Body::Changes if peer.our_verdict == Verdict::Suspect => return Err(SyncError::Rejected),
+        Body::Changes => merge_changes(&mut merged, &theirs, body).ok_or(SyncError::Rejected)?,
+        Body::Empty => {}
+    }
+    let ours = merged.store.context();
+    if ours.is_subset(&theirs) && theirs.is_subset(ours) {
+        peer.our_verdict = match header.body {
+            _ if merged.digest() == header.digest => Verdict::Consistent,
+            Body::Changes => return Err(SyncError::Rejected),
+            Body::Empty | Body::Whole => Verdict::Suspect,
+        };
+    }
+    *value = merged;
+    Ok(())
+}
+
+/// Applies the changes in `body`, whose sender has the context `theirs`. Returns `None` if they are
+/// invalid.
+fn merge_changes(value: &mut Untyped, theirs: &Context, body: &[u8]) -> Option<()> {
+    let Changes { base, unit } = Changes::decode(body, theirs).ok()?;
+    value.check_local_events(theirs, &unit).ok()?;
+    // Otherwise we have been restored from a backup, which the sender learns from our answer.
+    if base.is_subset(value.store.context()) {
+        value.store.apply(&unit, &mut value.digest);
+        // We already had every removal that the sender has collected, so we don't need its floor.
+        // With it, one client's collection would cost a server's other clients the whole value.
+        value.store.merge_context(theirs, &VersionVector::new());
+    }
+    Some(())
+}
+
+/// Merges the whole value in `body`, which has the context `theirs`. Returns `None` if it is invalid
+/// or contradicts `value`.
+fn merge_whole(value: &mut Untyped, theirs: &Context, body: &[u8]) -> Option<()> {
+    let mut r = Reader::new(body);
+    let mut other = decode_contents(theirs.clone(), &mut r).ok()?;
+    r.finish().ok()?;
+    if reused_id::find_between(&value.store, &other).is_some() {
+        return None;
+    }
+    let before = value.store.clone();
+    // Even without new events, this can bring a counter's reset whose tombstone `forget` collected.
+    value.join(&other).ok()?;
+    if theirs.is_subset(before.context()) {
+        // If the peer's merge has a different result, exchanging whole values would never end.
+        other.join(&before);
+        if Digest::default().get(&mut other) != value.digest() {
+            return None;
+        }
+    }
+    Some(())
+}

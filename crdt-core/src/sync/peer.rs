@@ -1,0 +1,216 @@
+//! What a replica remembers about one peer, and how headers change it.
+//!
+//! None of this is needed for correctness. Each message has a hash of its sender's context, so a
+//! wrong or lost memory is noticed, and only costs traffic.
+
+use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
+
+use super::header::{Body, Header, MessageId, Session, Verdict, hash_context};
+use crate::Context;
+use crate::context_index::{ContextIndex, heap_bytes};
+
+/// Size in bytes above which a body is not repeated until it is known to be lost. A retry timer
+/// would otherwise fill a slow link with copies.
+const MAX_REPEATED_BYTES: usize = 4096;
+
+/// Number of context entries in a message above which we acknowledge it without being asked. The
+/// peer would otherwise repeat them with its next edit.
+const MAX_UNACKNOWLEDGED_ENTRIES: usize = 3;
+
+#[derive(Default)]
+pub(super) struct Peer {
+    /// The peer's newest context, if we know it.
+    context: Option<Context>,
+    /// A context of ours that the peer knows. Our messages only list the entries that differ.
+    acknowledged: Context,
+    /// A later context that we have sent, which replaces `acknowledged` once the peer knows it.
+    pending: Option<Context>,
+
+    // The other fields are not saved.
+    /// The number of our latest message.
+    sent: u64,
+    /// The peer's newest message.
+    received: MessageId,
+    /// The value of `sent` when the peer's session last changed, or 0 if it hasn't.
+    sent_before_session: u64,
+    /// Whether the peer's newest message is known to come from its current start. One from before a
+    /// restore would claim events that the peer has lost.
+    is_fresh: bool,
+    /// The number of a large message that may still be on its way.
+    in_flight: Option<u64>,
+    /// Whether a message has arrived since we last sent one.
+    spoke_last: bool,
+    wants_answer: bool,
+    pub(super) our_verdict: Verdict,
+    pub(super) their_verdict: Verdict,
+}
+
+impl Peer {
+    /// Returns `true` if a replica with the context `ours` should send a message.
+    pub(super) fn needs_sync(&self, ours: &Context) -> bool {
+        self.wants_answer || !self.is_fresh || !self.is_settled(ours)
+    }
+
+    /// Returns `true` if both sides have the same value, or both know that they have diverged.
+    fn is_settled(&self, ours: &Context) -> bool {
+        match (self.our_verdict, self.their_verdict) {
+            (Verdict::Consistent, Verdict::Consistent) => self
+                .context
+                .as_ref()
+                .is_some_and(|theirs| theirs.is_subset(ours) && ours.is_subset(theirs)),
+            verdicts => verdicts == (Verdict::Diverged, Verdict::Diverged),
+        }
+    }
+
+    /// Returns `true` if the newest message may be a late one from an earlier start of the peer.
+    pub(super) fn may_have_restarted(&self) -> bool {
+        !self.is_fresh && self.sent_before_session > 0
+    }
+
+    /// Returns the peer's context, if the next message may carry data.
+    pub(super) fn ready_for_data(&self) -> Option<&Context> {
+        let is_ready = self.in_flight.is_none() && self.our_verdict != Verdict::Diverged;
+        self.context.as_ref().filter(|_| is_ready)
+    }
+
+    /// Returns the header of our next message, whose `body` takes `len` bytes.
+    pub(super) fn next_header(
+        &mut self,
+        session: Session,
+        ours: &Context,
+        digest: u64,
+        body: Body,
+        len: usize,
+    ) -> Header {
+        self.sent = self.sent.saturating_add(1);
+        if len > MAX_REPEATED_BYTES {
+            self.in_flight = Some(self.sent);
+        }
+        self.pending.get_or_insert_with(|| ours.clone());
+        self.wants_answer = false;
+        let is_answer = core::mem::take(&mut self.spoke_last);
+        Header {
+            // An answer does not ask for freshness, which a server that loads its value for each
+            // request would never get.
+            wants_answer: !self.is_settled(ours) || !(self.is_fresh || is_answer),
+            verdict: self.our_verdict,
+            body,
+            sent: MessageId {
+                session,
+                number: self.sent,
+            },
+            received: self.received,
+            known_events: self.context.as_ref().map_or(0, Context::len),
+            context_hash: hash_context(ours),
+            digest,
+            entries: match body {
+                Body::Whole => ours.clone(),
+                _ => ours.untold(&self.acknowledged),
+            },
+        }
+    }
+
+    /// Records the peer's `header`, and returns the peer's context at the time, if we can work it
+    /// out. `session` and `ours` describe this replica.
+    pub(super) fn handle_header(
+        &mut self,
+        header: &Header,
+        session: Session,
+        ours: &Context,
+    ) -> Option<Context> {
+        if header.sent.session != self.received.session {
+            self.handle_new_session();
+        }
+        let ack = (header.received.session == session).then_some(header.received.number);
+        // If we have lost count, continue after the highest number that the peer has seen.
+        self.sent = self.sent.max(ack.unwrap_or(0));
+        self.spoke_last = true;
+        self.wants_answer |=
+            header.wants_answer || header.entries.origins() > MAX_UNACKNOWLEDGED_ENTRIES;
+
+        // Our own context is a good guess for a peer that we have forgotten.
+        let empty = Context::new();
+        let theirs = self
+            .context
+            .iter()
+            .chain([ours, &empty])
+            .find_map(|known| header.complete(known));
+        if header.sent.number < self.received.number {
+            return theirs;
+        }
+
+        self.received = header.sent;
+        self.context.clone_from(&theirs);
+        self.is_fresh = ack >= Some(self.sent_before_session);
+        self.in_flight.take_if(|number| ack >= Some(*number));
+        self.their_verdict = match header.verdict {
+            // The verdict may be about a value that one of us has replaced since.
+            Verdict::Diverged if !self.is_fresh => Verdict::Consistent,
+            verdict => verdict,
+        };
+        self.handle_known_events(header.known_events, ours);
+        theirs
+    }
+
+    fn handle_new_session(&mut self) {
+        if self.received.number > 0 {
+            self.sent_before_session = self.sent;
+        }
+        self.received = MessageId::default();
+        self.in_flight = None;
+        if self.our_verdict == Verdict::Diverged {
+            self.our_verdict = Verdict::Consistent;
+        }
+    }
+
+    /// Works out which of our contexts the peer knows. They only grow, so their size identifies
+    /// them.
+    fn handle_known_events(&mut self, known: u64, ours: &Context) {
+        if known == ours.len() {
+            self.pending = Some(ours.clone());
+        }
+        if let Some(pending) = self.pending.take_if(|pending| pending.len() <= known) {
+            self.acknowledged = pending;
+        }
+        if known == 0 || known < self.acknowledged.len() {
+            self.acknowledged = Context::new();
+        }
+    }
+
+    fn contexts(&self) -> [Option<&Context>; 3] {
+        [
+            self.context.as_ref(),
+            Some(&self.acknowledged),
+            self.pending.as_ref(),
+        ]
+    }
+
+    /// Estimates the heap size in bytes.
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.contexts().into_iter().flatten().map(heap_bytes).sum()
+    }
+
+    /// Writes each context as a 0 if it is absent, or as a 1 and its differences from `ours`.
+    pub(super) fn encode(&self, ours: &ContextIndex<'_>, w: &mut Writer) {
+        for context in self.contexts() {
+            w.byte(context.is_some().into());
+            if let Some(context) = context {
+                ours.encode_context(context, w);
+            }
+        }
+    }
+
+    pub(super) fn decode(ours: &ContextIndex<'_>, r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut context = || match r.byte()? {
+            0 => Ok(None),
+            1 => ours.decode_context(r).map(Some),
+            _ => Err(DecodeError::Invalid("context of a peer")),
+        };
+        Ok(Self {
+            context: context()?,
+            acknowledged: context()?.unwrap_or_default(),
+            pending: context()?,
+            ..Self::default()
+        })
+    }
+}
