@@ -10,7 +10,7 @@ use crdt_core::{
 use crate::support::subject::{Bits, Profile};
 use crate::support::{empty, kernel_state, replica, update};
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 

@@ -31,5 +31,6 @@ mod situations;
 )]
 #[path = "../support/mod.rs"]
 mod support;
+mod sync;
 mod traps;
 mod updates;
