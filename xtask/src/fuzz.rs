@@ -11,11 +11,12 @@ use clap::builder::PossibleValuesParser;
 use dd_processes::cargo::{self, Profile, root};
 
 /// The modules of `dd-testkit/fuzz` that are targets.
-const TARGETS: [&str; 8] = [
+const TARGETS: [&str; 9] = [
     "frames",
     "membership",
     "data_file",
     "values",
+    "sync_messages",
     "resp",
     "commands",
     "rdb",

@@ -14,6 +14,7 @@ mod membership;
 mod pieces;
 mod rdb;
 mod resp;
+mod sync_messages;
 mod users;
 mod values;
 
@@ -39,7 +40,10 @@ macro_rules! select {
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let name = env::var("DD_FUZZ_TARGET").expect("DD_FUZZ_TARGET names the target");
-    select!(name.as_str(); frames, membership, data_file, values, resp, commands, rdb, users)
+    select!(
+        name.as_str();
+        frames, membership, data_file, values, sync_messages, resp, commands, rdb, users
+    )
 });
 
 fn write_seeds() {

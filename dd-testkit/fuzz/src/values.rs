@@ -1,15 +1,16 @@
 //! Values and deltas that an application saved with `encode`. The header selects the type.
 
-use crdt_core::{
-    Causal, CountedRegister, Delta, DwFlag, List, LwwMap, MaxRegister, MvRegister, OrMap, OrSet,
-    PnCounter, RemoveWinsSet, ReplicaId, Timestamp,
-};
+use crdt_core::{Causal, Delta, ReplicaId, Timestamp};
 use dd_testkit::vectors::{Op, VectorType};
 use serde_json::{Value, json};
 
 /// Calls a generic function for one type of each layout.
 macro_rules! for_each_type {
     ($function:ident($argument:expr)) => {
+        use crdt_core::{
+            CountedRegister, DwFlag, List, LwwMap, MaxRegister, MvRegister, OrMap, OrSet,
+            PnCounter, RemoveWinsSet,
+        };
         $function::<PnCounter>($argument);
         $function::<RemoveWinsSet<String>>($argument);
         $function::<CountedRegister<String>>($argument);
@@ -22,9 +23,10 @@ macro_rules! for_each_type {
         $function::<OrMap<String, PnCounter>>($argument);
     };
 }
+pub(crate) use for_each_type;
 
 /// Applies each of a list of operations that `T` has, and returns the deltas.
-fn edit<T: VectorType>(value: &mut Causal<T>) -> Vec<Delta<T>> {
+pub(crate) fn edit<T: VectorType>(value: &mut Causal<T>) -> Vec<Delta<T>> {
     let operations = json!([
         ["set", "x"],
         ["set", 7],
@@ -61,7 +63,7 @@ fn edit<T: VectorType>(value: &mut Causal<T>) -> Vec<Delta<T>> {
     deltas
 }
 
-fn edited<T: VectorType>(replica: u64) -> (Causal<T>, Vec<Delta<T>>) {
+pub(crate) fn edited<T: VectorType>(replica: u64) -> (Causal<T>, Vec<Delta<T>>) {
     let mut value = Causal::new(ReplicaId::new(replica, 1));
     let deltas = edit(&mut value);
     assert!(!deltas.is_empty(), "the type has none of the operations");
@@ -89,13 +91,20 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Checks that an accepted value can be read, changed, saved and loaded.
-fn check<T: VectorType>(mut value: Causal<T>) {
+pub(crate) fn check<T: VectorType>(mut value: Causal<T>) {
     // A payload that does not decode is an error for the reader, and not a finding.
     drop(T::read(&value.view()));
+    assert_loads(&value, &value.save());
     edit(&mut value);
-    let saved = value.encode();
-    let loaded = Causal::<T>::resume(&saved, value.replica());
-    assert_eq!(loaded.expect("a saved value loads").encode(), saved);
+    assert_loads(&value, &value.encode());
+}
+
+fn assert_loads<T: VectorType>(value: &Causal<T>, saved: &[u8]) {
+    let loaded = Causal::<T>::resume(saved, value.replica());
+    assert_eq!(
+        loaded.expect("a saved value loads").encode(),
+        value.encode()
+    );
 }
 
 fn load<T: VectorType>(input: &[u8]) {
