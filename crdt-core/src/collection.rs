@@ -14,8 +14,8 @@ use crate::{Context, ReplicaId};
 /// Number of tombstones above which a [`Causal`](crate::Causal) collects the older ones.
 ///
 /// A replica that is missing a collected removal can no longer catch up from deltas, and has to
-/// merge the whole value. A value that uses [`sync_message`](crate::Causal::sync_message) raises the
-/// limit to its number of live entries, because sending that many removals is still cheaper.
+/// merge the whole value. A value that uses [`sync_message`](crate::Causal::sync_message) raises
+/// the limit to its number of live entries, because sending that many removals is still cheaper.
 ///
 /// Tombstones that removed other replicas' counter increments are exempt. They do not count towards
 /// the limit, and are kept until [`forget`](crate::Causal::forget) collects them. To keep removals
@@ -111,8 +111,8 @@ pub(crate) fn forget(store: &mut DotStore, others: &[&Context]) -> usize {
     for theirs in others {
         all.union(theirs);
     }
-    // Collecting a tombstone raises the floor above all earlier events of its origin. A replica that
-    // is missing one of those would then need the whole value.
+    // Collecting a tombstone raises the floor above all earlier events of its origin. A replica
+    // that is missing one of those would then need the whole value.
     let mut first_gaps = BTreeMap::new();
     for (origin, first, _) in others.iter().flat_map(|theirs| all.without(theirs)) {
         let gap = first_gaps.entry(origin).or_insert(first);

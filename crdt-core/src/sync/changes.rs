@@ -23,9 +23,9 @@ use crate::context_index::{ContextIndex, heap_bytes};
 use crate::delta::check_unit;
 use crate::{Context, ReplicaId};
 
-/// Maximum heap size in bytes of the implied entries of one message, beyond one copy of the sender's
-/// context. Three bytes can imply all of it, so a small message could otherwise exhaust the memory.
-/// A sender writes further tombstones in full.
+/// Maximum heap size in bytes of the implied entries of one message, beyond one copy of the
+/// sender's context. Three bytes can imply all of it, so a small message could otherwise exhaust
+/// the memory. A sender writes further tombstones in full.
 const MAX_IMPLIED_BYTES: usize = 2 * 1024 * 1024;
 
 /// The events that bring a replica from `base` to the sender's context.

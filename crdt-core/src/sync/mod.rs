@@ -5,8 +5,8 @@
 //! 2. Each message carries everything that is missing from the receiver's last known context. It
 //!    therefore replaces all earlier ones, and has the effect of merging the sender's whole value.
 //!    If the tombstones for that are gone, it carries the whole value.
-//! 3. Each message has a digest of its sender's live entries. If the contexts are equal after a merge
-//!    and the digests are not, the receiver undoes the merge, and asks for the whole value.
+//! 3. Each message has a digest of its sender's live entries. If the contexts are equal after a
+//!    merge and the digests are not, the receiver undoes the merge, and asks for the whole value.
 //! 4. If that value contradicts ours, the replicas have diverged. We tell the peer, and exchange no
 //!    data with it until its session changes.
 //!
@@ -156,8 +156,8 @@ fn merge_changes(value: &mut Untyped, theirs: &Context, body: &[u8]) -> Option<(
     Some(())
 }
 
-/// Merges the whole value in `body`, which has the context `theirs`. Returns `None` if it is invalid
-/// or contradicts `value`.
+/// Merges the whole value in `body`, which has the context `theirs`. Returns `None` if it is
+/// invalid or contradicts `value`.
 fn merge_whole(value: &mut Untyped, theirs: &Context, body: &[u8]) -> Option<()> {
     let mut r = Reader::new(body);
     let mut other = decode_contents(theirs.clone(), &mut r).ok()?;

@@ -12,8 +12,8 @@ use crate::context_index::ContextIndex;
 
 /// Maximum memory in bytes that one value uses to remember its sync peers.
 ///
-/// A peer counts as 1 kB, plus its name, plus up to 96 bytes for each replica id that has written to
-/// the value. That leaves room for 3000 peers of a value with 100 ids, or 340 with 1000 ids.
+/// A peer counts as 1 kB, plus its name, plus up to 96 bytes for each replica id that has written
+/// to the value. That leaves room for 3000 peers of a value with 100 ids, or 340 with 1000 ids.
 ///
 /// Beyond the limit, the peers that have been silent the longest are forgotten. That loses no data:
 /// their next sync exchanges the whole contexts, as a first one does.

@@ -71,7 +71,7 @@ pub struct GSet<E>(PhantomData<E>);
 /// Lookups, insertions and removals are O(log n), and [`len`](SetView::len) is O(1).
 /// [`clear`](OrSetEdit::clear) is O(n) and generates one event.
 ///
-/// In memory, an element takes its own bytes plus about 11. On the wire, the overhead is 2 to 3
+/// In memory, an element takes its own bytes plus about 25. On the wire, the overhead is 2 to 3
 /// bytes when siblings are encoded in columns, and about 8 bytes otherwise. Removing an element, or
 /// inserting one that is already present, leaves a tombstone of about 20 bytes plus the path, until
 /// all replicas have seen it.
