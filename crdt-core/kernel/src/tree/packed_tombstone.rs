@@ -4,7 +4,8 @@
 //! them would allocate a path for each of their cuts.
 //!
 //! ```text
-//! removal = count (origin, seen)*, count (relative path, origin, start, newest, total)*
+//! removal = count [length] (origin, seen)*, count (relative path, origin, start, newest, total)*
+//! length  = the size of the entries that follow, if there are more than `FEW_ORIGINS`
 //! ```
 
 use alloc::vec::Vec;
@@ -16,6 +17,10 @@ use dd_crdt_encoding::codec::{Reader, Writer};
 use crate::tombstone::{Cut, CutKey, CutsSize, Tombstone};
 use crate::tree::event::{Removal, bytes, read_varint, signed};
 use crate::tree::tables::Tables;
+
+/// Number of origins above which a tombstone records where its cuts start, so that reading them
+/// does not take time for each origin.
+const FEW_ORIGINS: usize = 8;
 
 /// A tombstone that is borrowed from the tree.
 #[derive(Clone, Copy)]
@@ -132,14 +137,20 @@ impl<'a> PackedTombstone<'a> {
 
     /// Returns `true` if this tombstone makes `other`, which is at or below it, redundant.
     pub(crate) fn covers(self, other: &Tombstone) -> bool {
-        // `other` is usually the newer one, and has seen more.
-        let first_run = other.cuts.keys().next();
-        self.has_seen_newest_of(&other.seen)
-            && first_run.is_none_or(|run| self.cuts_run(run.replica, run.start))
-            && {
-                let Tombstone { seen, cuts, .. } = self.decode();
-                other.is_covered_by(&seen, &cuts)
-            }
+        let cuts_first_run = || {
+            let first_run = other.cuts.keys().next();
+            first_run.is_none_or(|run| self.cuts_run(run.replica, run.start))
+        };
+        // `other` is usually the newer one, so either test fails. Start with the shorter one.
+        let origins = other.seen.origins();
+        let may_cover = match origins > FEW_ORIGINS && origins > self.cuts_size().count {
+            true => cuts_first_run() && self.has_seen_newest_of(&other.seen),
+            false => self.has_seen_newest_of(&other.seen) && cuts_first_run(),
+        };
+        may_cover && {
+            let Tombstone { seen, cuts, .. } = self.decode();
+            other.is_covered_by(&seen, &cuts)
+        }
     }
 
     /// Returns `true` if the removal saw the newest event of each origin in `events`.
@@ -163,7 +174,12 @@ impl<'a> PackedTombstone<'a> {
         let (Removal::Packed(packed) | Removal::Heir(packed)) = self.removal else {
             return None;
         };
-        let mut rest = read_seen(packed, |_, _| {})?;
+        let mut rest = packed;
+        if read_varint(&mut rest)? > FEW_ORIGINS as u64 {
+            bytes(&mut rest)?;
+        } else {
+            rest = read_seen(packed, |_, _| {})?;
+        }
         Some((read_varint(&mut rest)? as usize, rest))
     }
 
@@ -192,7 +208,11 @@ impl<'a> PackedTombstone<'a> {
 /// Returns the bytes that follow.
 fn read_seen(packed: &[u8], mut each: impl FnMut(u64, ContextEntry)) -> Option<&[u8]> {
     let mut r = Reader::new(packed);
-    for _ in 0..r.varint().ok()? {
+    let count = r.varint().ok()?;
+    if count > FEW_ORIGINS as u64 {
+        r.varint().ok()?;
+    }
+    for _ in 0..count {
         each(r.varint().ok()?, ContextEntry::decode(&mut r).ok()?);
     }
     Some(r.rest())
@@ -204,10 +224,14 @@ pub(crate) fn pack(removal: &Tombstone, tables: &Tables, depth: usize) -> Vec<u8
     let mut w = Writer::new();
     let number = |origin| tables.origin_index(origin).unwrap_or_default();
     w.count(removal.seen.entries());
+    let start = w.len();
     removal.seen.for_each_entry(|origin, entry| {
         w.varint(number(origin));
         entry.encode(&mut w);
     });
+    if removal.seen.entries() > FEW_ORIGINS {
+        w.varint_before(start, (w.len() - start) as u64);
+    }
     w.count(removal.cuts.len());
     for (key, cut) in removal.cuts.iter() {
         let below = key.path.get(depth..).unwrap_or_default();
