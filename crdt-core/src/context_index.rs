@@ -24,7 +24,7 @@ const INVALID: DecodeError = DecodeError::Invalid("position of a replica id");
 
 /// The entries of a context, sorted by id.
 pub(crate) struct ContextIndex<'a> {
-    context: &'a Context,
+    pub(crate) context: &'a Context,
     entries: Vec<(ReplicaId, &'a Seqs)>,
 }
 

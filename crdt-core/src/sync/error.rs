@@ -4,8 +4,8 @@ use crate::saved_format::LoadError;
 
 /// The reason why [`Causal::receive`](crate::Causal::receive) left the value unchanged.
 ///
-/// Keep sending while [`needs_sync`](crate::Causal::needs_sync) is `true`, whatever the error. Only
-/// [`Diverged`](Self::Diverged) needs a decision from the application.
+/// Syncing recovers by itself from a damaged or rejected message. The application has to handle
+/// [`Diverged`](Self::Diverged), and a peer with another type or a later version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SyncError {
@@ -23,7 +23,8 @@ pub enum SyncError {
     /// Either one of them has loaded damaged data that had no checksum, or two replicas have
     /// [written under one id](crate#replica-ids). The library cannot tell which side is right.
     ///
-    /// Both sides get this error. They exchange no more data until one of them has a new id.
+    /// The next message tells the peer, which then gets this error too. They exchange no more data
+    /// until one of them has a new id.
     ///
     /// * A client saves its value where the user can find it, and then starts again with
     ///   [`Causal::new`](crate::Causal::new) and a new id.

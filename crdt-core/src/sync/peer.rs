@@ -38,6 +38,8 @@ pub(super) struct Peer {
     is_fresh: bool,
     /// The number of a large message that may still be on its way.
     in_flight: Option<u64>,
+    /// The number of our latest request for an answer, until it is acknowledged.
+    unanswered: Option<u64>,
     /// Whether a message has arrived since we last sent one.
     spoke_last: bool,
     wants_answer: bool,
@@ -89,10 +91,18 @@ impl Peer {
         self.pending.get_or_insert_with(|| ours.clone());
         self.wants_answer = false;
         let is_answer = core::mem::take(&mut self.spoke_last);
+        // An answer does not ask for freshness, which a server that loads its value for each
+        // request would never get. Nor does it repeat an open request, or every edit would start an
+        // exchange that lasts as long as the editing.
+        let wants_answer = match is_answer {
+            true => !self.is_settled(ours) && self.unanswered.is_none(),
+            false => self.needs_sync(ours),
+        };
+        if wants_answer {
+            self.unanswered = Some(self.sent);
+        }
         Header {
-            // An answer does not ask for freshness, which a server that loads its value for each
-            // request would never get.
-            wants_answer: !self.is_settled(ours) || !(self.is_fresh || is_answer),
+            wants_answer,
             verdict: self.our_verdict,
             body,
             sent: MessageId {
@@ -123,6 +133,7 @@ impl Peer {
         }
         let ack = (header.received.session == session).then_some(header.received.number);
         // If we have lost count, continue after the highest number that the peer has seen.
+        let has_lost_count = ack > Some(self.sent);
         self.sent = self.sent.max(ack.unwrap_or(0));
         self.spoke_last = true;
         self.wants_answer |=
@@ -141,7 +152,8 @@ impl Peer {
 
         self.received = header.sent;
         self.context.clone_from(&theirs);
-        self.is_fresh = ack >= Some(self.sent_before_session);
+        self.is_fresh = !has_lost_count && ack >= Some(self.sent_before_session);
+        self.unanswered.take_if(|number| ack >= Some(*number));
         self.in_flight.take_if(|number| ack >= Some(*number));
         self.their_verdict = match header.verdict {
             // The verdict may be about a value that one of us has replaced since.
@@ -158,6 +170,7 @@ impl Peer {
         }
         self.received = MessageId::default();
         self.in_flight = None;
+        self.unanswered = None;
         if self.our_verdict == Verdict::Diverged {
             self.our_verdict = Verdict::Consistent;
         }
@@ -193,6 +206,8 @@ impl Peer {
     /// Writes each context as a 0 if it is absent, or as a 1 and its differences from `ours`.
     pub(super) fn encode(&self, ours: &ContextIndex<'_>, w: &mut Writer) {
         for context in self.contexts() {
+            // Events that a peer merely claims to have must not enlarge our file.
+            let context = context.filter(|context| context.is_subset(ours.context));
             w.byte(context.is_some().into());
             if let Some(context) = context {
                 ours.encode_context(context, w);

@@ -2,6 +2,7 @@
 //!
 //! Three devices use sync messages. A fourth only uses `encode`, deltas and whole merges.
 
+use crdt_core::limits::MAX_TOMBSTONES;
 use crdt_core::{Causal, Context, Delta, LoadError, OrMap, SyncError, Timestamp};
 use proptest::strategy::{BoxedStrategy, Strategy, ValueTree};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
@@ -80,6 +81,7 @@ impl World {
     fn step(&mut self) {
         let at = self.random.index(NAMES.len());
         match self.random.below(100) {
+            0..2 if self.seed.is_multiple_of(8) => self.churn(at),
             0..12 => self.edit(at),
             12..16 => self.start(at),
             16..18 => self.devices[at].backup = self.devices[at].file.clone(),
@@ -123,6 +125,19 @@ impl World {
         if at == OLD && self.random.percent(50) && self.devices[0].book.apply(&delta).is_ok() {
             self.check_and_save(0);
         }
+    }
+
+    /// Leaves enough tombstones to trigger their collection soon, without changing what is read.
+    fn churn(&mut self, at: usize) {
+        let done = self.devices[at].book.update(|book| {
+            for _ in 0..MAX_TOMBSTONES * 3 / 5 {
+                let key = self.random.below(u64::MAX).to_string();
+                book.entry(&key).tags().insert("x");
+                book.remove(&key);
+            }
+        });
+        done.expect("within the limits");
+        self.check_and_save(at);
     }
 
     fn check_and_save(&mut self, at: usize) {

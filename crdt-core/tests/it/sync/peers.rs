@@ -89,15 +89,32 @@ fn a_late_message_does_not_silence_a_restored_replica() {
 
 #[test]
 fn a_message_from_before_a_restore_does_not_silence_its_receiver() {
-    let (mut client, mut server) = synced_titles(1);
-    let backup = client.save();
-    write(&mut client, 1);
-    let late = client.sync_message(SERVER);
-    client = Causal::load(&backup, replica(3)).expect("the id is new");
-    sync(&mut client, &mut server);
+    for loses_count in [false, true] {
+        let (mut client, mut server) = synced_titles(1);
+        let backup = client.save();
+        write(&mut client, 1);
+        let late = client.sync_message(SERVER);
+        client = Causal::load(&backup, replica(3)).expect("the id is new");
+        sync(&mut client, &mut server);
+        if loses_count {
+            server = Causal::resume(&server.encode(), server.replica()).expect("it is intact");
+        }
 
-    assert_eq!(server.receive(CLIENT, &late), Ok(()));
-    drop(server.sync_message(CLIENT));
-    sync(&mut client, &mut server);
-    assert_eq!(client.view().len(), 2);
+        assert_eq!(server.receive(CLIENT, &late), Ok(()));
+        drop(server.sync_message(CLIENT));
+        sync(&mut client, &mut server);
+        assert_eq!(client.view().len(), 2);
+    }
+}
+
+#[test]
+fn events_that_a_peer_only_claims_are_not_saved() {
+    let (mut client, mut server) = synced_titles(1);
+    let before = server.save().len();
+    for n in 10..30 {
+        client = client.fork(replica(n)).expect("the id is new");
+        write(&mut client, 0);
+    }
+    assert_eq!(server.receive(CLIENT, &client.sync_message(SERVER)), Ok(()));
+    assert!(server.save().len() < before + 20);
 }

@@ -1,5 +1,7 @@
 //! The size of messages must depend on the edit, and not on the value's size or age.
 
+use std::collections::VecDeque;
+
 use crdt_core::limits::MAX_TOMBSTONES;
 use crdt_core::{Causal, LwwRegister, OrSet, PnCounterMap};
 
@@ -98,6 +100,58 @@ fn a_large_value_keeps_more_tombstones_for_its_peers() {
         (0..=LIMIT).for_each(|n| _ = set.remove(&n))
     });
     assert!(client.delta_since(server.context()).is_ok());
+}
+
+#[test]
+fn steady_editing_on_a_slow_link_takes_a_few_messages_per_edit() {
+    const EDITS: u32 = 40;
+    /// The one-way delay, and the period of the timers, in units of the time between two edits.
+    const DELAY: u32 = 3;
+    // A client may only answer at once if the server does not edit.
+    for server_edits in [true, false] {
+        let mut sides = <[_; 2]>::from(synced_titles(1));
+        let peers = [SERVER, CLIENT];
+        let mut link = VecDeque::<(u32, usize, Vec<u8>)>::new();
+        let mut sent = 0;
+        for now in 0..2 * EDITS {
+            let mut send = |from: usize, side: &mut Causal<_>, link: &mut VecDeque<_>| {
+                if side.needs_sync(peers[from]) {
+                    link.push_back((now + DELAY, 1 - from, side.sync_message(peers[from])));
+                    sent += 1;
+                }
+            };
+            for (at, side) in sides.iter_mut().enumerate() {
+                let edits = now < EDITS && (at == 0 || server_edits);
+                if edits {
+                    write(side, now);
+                }
+                if edits || now % DELAY == 0 {
+                    send(at, side, &mut link);
+                }
+            }
+            while let Some((_, to, message)) = link.pop_front_if(|(due, ..)| *due == now) {
+                assert_eq!(sides[to].receive(peers[to], &message), Ok(()));
+                if to == 1 || !server_edits {
+                    send(to, &mut sides[to], &mut link);
+                }
+            }
+        }
+        assert!(link.is_empty() && sides[0].view() == sides[1].view());
+        assert!(sent < 4 * EDITS, "{sent} messages");
+    }
+}
+
+#[test]
+fn resets_by_many_ids_stay_small_and_exact() {
+    let random = &mut Random::new(0);
+    let (mut client, mut server) = synced::<PnCounterMap<u32>>(|_| ());
+    for _ in 0..20 {
+        restart(&mut client, random.id());
+        update(&mut client, |map| (map.remove(&0), map.entry(&0).add(1)));
+        update(&mut server, |map| map.entry(&0).add(10));
+        assert!(sync(&mut client, &mut server) <= SMALL);
+        assert_eq!(server.view().get(&0).map(|it| it.value()), Some(11));
+    }
 }
 
 mod slow {
