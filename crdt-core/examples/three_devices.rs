@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crdt_core::{Causal, LoadError, LwwMap, ReplicaId, SyncError, Timestamp};
+use crdt_core::{Causal, LwwMap, ReplicaId, SyncError, Timestamp};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
@@ -40,11 +40,10 @@ impl Device {
         };
         match Causal::load(&bytes, random_id()?) {
             Ok(notes) => device.notes = notes,
-            Err(error @ (LoadError::Checksum | LoadError::Decode(_))) => {
+            Err(error) => {
                 println!("{name}: {error}");
                 device.start_again(&bytes)?;
             }
-            Err(error) => return Err(error.into()),
         }
         Ok(device)
     }
@@ -84,9 +83,7 @@ impl Device {
         let before = self.notes.snapshot();
         match self.notes.receive(peer, message) {
             Ok(()) => self.save()?,
-            Err(SyncError::Diverged) if self.name != SERVER => {
-                self.start_again(&self.notes.save())?
-            }
+            Err(SyncError::Diverged) if peer == SERVER => self.start_again(&self.notes.save())?,
             Err(error) => println!("{}: from {peer}: {error}", self.name),
         }
         for (title, _old, _new) in before.view().differences(&self.notes.view()) {

@@ -11,7 +11,8 @@ use dd_crdt_kernel::{DotStore, Tombstone};
 use crate::context_index::ContextIndex;
 use crate::{Context, ReplicaId};
 
-/// Number of tombstones above which a [`Causal`](crate::Causal) collects the older ones.
+/// Number of tombstones above which a [`Causal`](crate::Causal) collects the older ones. If one
+/// batch of removals exceeds it, they are collected too.
 ///
 /// A replica that is missing a collected removal can no longer catch up from deltas, and has to
 /// merge the whole value. A value that uses [`sync_message`](crate::Causal::sync_message) raises
@@ -86,12 +87,15 @@ impl Collector {
         self.exempt = count - old - young;
         let is_over_limit = old + young > limit;
         if is_over_limit {
+            // Only a single large batch of removals can make the young generation too large.
             let spares_young = young <= limit + self.exempt / 2;
             store.collect_crowded_tombstones(&[], usize::MAX, 0, |context, _, tombstone| {
                 let is_spared = spares_young && !self.old_events.contains(tombstone.dot);
                 !is_spared && !is_exempt(tombstone, context, local)
             });
         }
+        // Between collections, only add to a small old generation. The limit is then far enough
+        // away for a new young one to grow.
         if is_over_limit || old < limit / 4 {
             self.old_events = store.context().clone();
         }
