@@ -56,6 +56,7 @@ mod subscriptions;
 mod test_cluster;
 mod traits;
 mod transactions;
+mod type_conflicts;
 mod unjoined;
 mod updates;
 mod web;

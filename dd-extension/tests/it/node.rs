@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use dd_extension::status::Problem;
 use dd_extension::{Cluster, ClusterId, DistributedData, NodeId, Store, StoreConfig, Transport};
 use dd_testkit::MemoryNetwork;
 
@@ -109,4 +110,11 @@ pub(crate) fn agree(nodes: &[&Node]) -> bool {
 pub(crate) fn is_up(store: &Store, peer: &str) -> bool {
     let peers = store.status().unwrap().replica.peers;
     peers.iter().any(|known| known.node == id(peer) && known.up)
+}
+
+/// Returns the problems of `store` that are of `kind`, by its name in the JSON status.
+pub(crate) fn problems_of(store: &Store, kind: &str) -> Vec<Problem> {
+    let mut problems = store.problems().unwrap();
+    problems.retain(|problem| problem.kind.to_string() == kind);
+    problems
 }

@@ -67,8 +67,9 @@ impl Diagnosis<'_> {
         for key in &status.conflicts {
             let key = key_in_message(&key_of_text(key));
             let text = format!("the key {key} has values of several types");
-            let remedy =
-                "Applications disagree about its type: fix one of them, then delete the key";
+            let remedy = "Once no program needs the old type, remove only its value: update the \
+                key as that type, and call `clear()`, or `reset()` on a `PnCounter` and \
+                `disable()` on an `EwFlag`. Deleting the key would remove the values of all types";
             self.report(ProblemKind::TypeConflict, text, remedy);
         }
     }
