@@ -57,6 +57,8 @@ mod test_cluster;
 mod traits;
 mod transactions;
 mod type_conflicts;
+mod type_mismatches;
 mod unjoined;
 mod updates;
+mod warnings;
 mod web;

@@ -1,6 +1,6 @@
 //! Stores over real QUIC on localhost: authentication, refusals, stopping and restarting.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dd_extension::types::{OrSet, PnCounter};
@@ -10,6 +10,7 @@ use dd_extension::{
 use dd_transport_quic::BindError;
 
 use crate::node::{Node, agree, cluster_id, id, is_up, soon, until_real};
+use crate::warnings::Warnings;
 
 const HITS: Key<PnCounter> = Key::new("hits");
 const CART: Key<OrSet<String>> = Key::new("cart");
@@ -185,40 +186,6 @@ async fn start_after_stop_is_a_new_incarnation_that_catches_up() {
     until_real(|| a.store.read(&HITS, |hits| hits.value()) == Ok(7)).await;
 }
 
-/// Collects the certificate warnings logged on this thread.
-#[derive(Clone, Default)]
-struct Warnings(Arc<Mutex<Vec<String>>>);
-
-impl tracing::Subscriber for Warnings {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        *metadata.level() <= tracing::Level::WARN
-    }
-
-    fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
-        tracing::span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &tracing::span::Id, _: &tracing::span::Record<'_>) {}
-
-    fn record_follows_from(&self, _: &tracing::span::Id, _: &tracing::span::Id) {}
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        let mut text = String::new();
-        event.record(
-            &mut |field: &tracing::field::Field, value: &dyn std::fmt::Debug| {
-                text += &format!("{field}={value:?} ");
-            },
-        );
-        if text.contains("the certificate") {
-            self.0.lock().unwrap().push(text);
-        }
-    }
-
-    fn enter(&self, _: &tracing::span::Id) {}
-
-    fn exit(&self, _: &tracing::span::Id) {}
-}
-
 #[tokio::test]
 async fn address_in_use_is_an_error() {
     let a = join(dev("a"), &[]).await;
@@ -303,7 +270,7 @@ mod slow {
 
     #[tokio::test]
     async fn certificate_expiry_is_reported_and_logged() {
-        let warnings = Warnings::default();
+        let warnings = Warnings::containing("the certificate");
         let _here = tracing::subscriber::set_default(warnings.clone());
         let said = || warnings.0.lock().unwrap().clone();
         let authority = Authority::new(&cluster_id()).unwrap();

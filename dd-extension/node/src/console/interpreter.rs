@@ -282,7 +282,11 @@ impl Interpreter {
     }
 
     fn watch_as<T: Crdt>(&self, key: &str) -> Result<JoinHandle<()>, StoreError> {
-        let mut changes = self.running.store.subscribe(&Key::<T>::of(key))?;
+        let mut changes = self
+            .running
+            .store
+            .subscribe(&Key::<T>::of(key))?
+            .expecting_other_types();
         let (store, key) = (self.running.store.clone(), key.to_owned());
         Ok(tokio::spawn(async move {
             while let Some(change) = changes.next().await {

@@ -298,6 +298,17 @@ fn watch_prints_changes_from_another_node() {
 }
 
 #[test]
+fn watch_is_no_type_mismatch_although_it_tries_all_types() {
+    let mut node = Program::start(&[&ALONE[..], &["--status", "127.0.0.1:0"]].concat());
+    let page = page_address(&mut node);
+    assert_eq!(node.ask("count views home 1"), "ok 1");
+    node.send("watch views");
+    while !node.line().starts_with("change views") {}
+    let status = get_until(&page, |_| true).to_string();
+    assert!(!status.contains("type_mismatch"), "{status}");
+}
+
+#[test]
 fn the_status_page_is_served_at_the_given_address() {
     let mut a = Program::start(&ALONE);
     let seed = a.address().to_owned();

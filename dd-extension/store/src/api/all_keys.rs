@@ -1,5 +1,6 @@
 //! Listing, reading and deleting all keys under a prefix.
 
+use std::sync::{Arc, Weak};
 use std::vec::IntoIter;
 
 use crdt_core::kernel::NodeRef;
@@ -8,6 +9,7 @@ use dd_gossip::{UseCounts, View};
 
 use crate::api::snapshot::Snapshot;
 use crate::key::{Key, Keys};
+use crate::state::Inner;
 use crate::wall_clock::wall;
 use crate::{Store, StoreError};
 
@@ -41,6 +43,7 @@ impl Store {
     ) -> Result<impl Iterator<Item = (Key<T>, Snapshot<T>)> + use<T>, StoreError> {
         self.check()?;
         Ok(Values {
+            store: Arc::downgrade(&self.inner),
             view: self.by_bytes().view(),
             wall: wall(),
             uses: self.inner.memory.uses.clone(),
@@ -172,6 +175,7 @@ impl<T> Iterator for Pages<T> {
 
 /// An iterator over the values under a prefix, from one snapshot.
 struct Values<T> {
+    store: Weak<Inner>,
     view: View,
     wall: u64,
     uses: UseCounts,
@@ -195,9 +199,14 @@ impl<T: Crdt> Iterator for Values<T> {
                 self.page = page.into_iter();
                 continue;
             };
+            let Some(value) = self.view.value(&name, &self.shape, self.wall) else {
+                if let Some(store) = self.store.upgrade() {
+                    store.report_mismatch(self.view.values(self.wall), &name, self.shape.name());
+                }
+                continue;
+            };
             // Skip keys that are not UTF-8, which the typed API cannot have written.
-            let value = self.view.value(&name, &self.shape, self.wall);
-            if let (Some(value), Ok(key)) = (value, str::from_utf8(&name)) {
+            if let Ok(key) = str::from_utf8(&name) {
                 self.uses.record(&name);
                 let value = Snapshot::new(Some(NodeRef::to_node(value)));
                 return Some((Key::of(key), value));

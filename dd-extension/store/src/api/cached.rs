@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use crate::api::{Store, reentrancy};
 use crate::error::StoreError;
 use crate::key::Key;
-use crate::state::reads::has_passed;
+use crate::state::reads::{OnMismatch, has_passed};
 
 type Decode<V> = dyn Fn(Option<NodeRef<'_>>) -> V + Send + Sync;
 
@@ -205,7 +205,7 @@ impl<V> Cached<V> {
 impl Source {
     fn read(&self) -> Reading {
         let (store, version) = (&self.store.inner, self.version.load());
-        store.look_up(&self.key, self.shape.name(), |stored| {
+        store.look_up(&self.key, self.shape.name(), OnMismatch::Report, |stored| {
             let is_expired = has_passed(stored.deadline);
             Reading {
                 node: stored.node.filter(|_| !is_expired).map(NodeRef::to_node),

@@ -10,6 +10,7 @@ use crdt_core::Crdt;
 use crdt_core::kernel::{NodeBuffer, NodeRef};
 
 use crate::state::Inner;
+use crate::state::reads::OnMismatch;
 
 thread_local! {
     static BUFFER: Cell<Option<Box<ReadBuffer>>> = const { Cell::new(None) };
@@ -50,8 +51,11 @@ impl ReadBuffer {
     /// Copies the value at `key`. This is not generic, so it is only compiled once.
     fn copy(&mut self, store: &Inner, key: &[u8]) -> Option<NodeRef<'_>> {
         let buffer = &mut self.node;
-        store.look_up(key, self.shape.as_bytes(), move |stored| {
-            stored.visible().map(move |node| buffer.copy(node))
-        })
+        store.look_up(
+            key,
+            self.shape.as_bytes(),
+            OnMismatch::Report,
+            move |stored| stored.visible().map(move |node| buffer.copy(node)),
+        )
     }
 }

@@ -21,6 +21,7 @@ use crate::closer::{CloseSignal, Closer};
 use crate::coop::CoopBudget;
 use crate::key::{Key, Keys};
 use crate::state::Inner;
+use crate::state::reads::OnMismatch;
 use crate::state::subscribers::DirtyKeys;
 
 /// Maximum number of keys read per step of a prefix scan, so that no lock is held for long.
@@ -43,6 +44,7 @@ pub struct Subscription<T> {
     shape: Shape,
     dirty: Arc<DirtyKeys>,
     delivered: Option<Snapshot<T>>,
+    on_mismatch: OnMismatch,
     end: CloseSignal,
     coop: CoopBudget,
 }
@@ -57,9 +59,18 @@ impl<T: Crdt> Subscription<T> {
             shape: Shape::of::<T>(),
             dirty,
             delivered: None,
+            on_mismatch: OnMismatch::Report,
             end: CloseSignal::default(),
             coop: CoopBudget::default(),
         }
+    }
+
+    /// Does not report a key that holds another type, for a caller that subscribes to several.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn expecting_other_types(mut self) -> Self {
+        self.on_mismatch = OnMismatch::Ignore;
+        self
     }
 
     /// Waits for the next change. The first call returns the current value.
@@ -93,7 +104,8 @@ impl<T: Crdt> Subscription<T> {
             let Some(store) = running(&self.store) else {
                 return Poll::Ready(None);
             };
-            let after = Snapshot::new(store.value(self.key.as_bytes(), &self.shape));
+            let after =
+                Snapshot::new(store.value(self.key.as_bytes(), &self.shape, self.on_mismatch));
             let initial = self.delivered.is_none();
             let before = self
                 .delivered
@@ -218,7 +230,7 @@ impl<T: Crdt> SubscriptionAll<T> {
     fn deliver(&mut self, store: &Inner, name: Name, changes: u64) -> Option<(Key<T>, Change<T>)> {
         // Clear the key's dirty mark: the value read below includes all changes marked so far.
         let more = self.dirty.due.lock().keys.remove(&name).unwrap_or_default();
-        let after = Snapshot::new(store.value(&name, &self.shape));
+        let after = Snapshot::new(store.value(&name, &self.shape, OnMismatch::Report));
         self.record_delivery(name, after, changes + more)
     }
 
@@ -288,7 +300,8 @@ impl<T: Crdt> SubscriptionAll<T> {
                 if let Some(last) = page.last() {
                     self.scan = Scan::Delivered(Some(Name::clone(last)));
                 }
-                let gone = |name: &&Name| store.value(name, &self.shape).is_none();
+                let gone =
+                    |name: &&Name| store.value(name, &self.shape, OnMismatch::Report).is_none();
                 let gone = page.into_iter().filter(gone).cloned();
                 self.waiting = gone.map(|name| (name, UNKNOWN_CHANGE_COUNT)).collect();
                 true

@@ -148,11 +148,14 @@ pub enum ProblemKind {
     LeaderUnstable,
     /// This node acknowledges writes from its disk, and its commits have been slow for some time.
     DiskSlow,
+    /// A recent read on this node returned the empty value, because its key only holds another
+    /// type.
+    TypeMismatch,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 58] = [
+    pub(crate) const ALL: [Self; 59] = [
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,
@@ -203,6 +206,7 @@ impl ProblemKind {
         Self::StockUncounted,
         Self::UnitsWrittenOff,
         Self::TypeConflict,
+        Self::TypeMismatch,
         Self::TwoSecrets,
         Self::PermitsDropped,
         Self::RemovedMemberAwaited,

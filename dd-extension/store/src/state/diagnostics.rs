@@ -12,6 +12,7 @@ use dd_gossip::{Damage, NodeId, TransportStats};
 use parking_lot::Mutex;
 
 use crate::state::histogram::Histogram;
+use crate::state::mismatches::Mismatches;
 use crate::state::reporters::Reporter;
 
 /// Measurements and recent incidents. They are only reported, and do not affect replication.
@@ -29,6 +30,7 @@ pub(crate) struct Diagnostics {
     pub(crate) skipped_budget_keys: AtomicU64,
     /// Keys that were found with values of several types. Lock this before the replica.
     pub(crate) conflicts: Mutex<BTreeSet<Name>>,
+    pub(crate) mismatches: Mismatches,
     /// Peers that had a different state after the same events, and when that was first detected.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
     pub(crate) repairs: Mutex<VecDeque<Repair>>,

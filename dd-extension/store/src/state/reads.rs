@@ -9,6 +9,14 @@ use parking_lot::RwLockReadGuard;
 use crate::state::{INITIAL_LOCK_TIMEOUT, Inner, MAX_LOCK_TIMEOUT};
 use crate::wall_clock::wall;
 
+/// What a read does if its key only has values of other types.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnMismatch {
+    Report,
+    /// For callers that try several types.
+    Ignore,
+}
+
 /// The value of one type at a key, which may have expired.
 pub(crate) struct Stored<'a> {
     pub(crate) node: Option<NodeRef<'a>>,
@@ -35,8 +43,8 @@ pub(crate) fn has_passed(deadline: Option<u64>) -> bool {
 
 impl Inner {
     /// Returns an O(1) snapshot of the value of `shape` at `key`.
-    pub(crate) fn value(&self, key: &[u8], shape: &Shape) -> Option<Node> {
-        self.look_up(key, shape.name(), |stored| {
+    pub(crate) fn value(&self, key: &[u8], shape: &Shape, on_mismatch: OnMismatch) -> Option<Node> {
+        self.look_up(key, shape.name(), on_mismatch, |stored| {
             stored.visible().map(NodeRef::to_node)
         })
     }
@@ -47,6 +55,7 @@ impl Inner {
         &self,
         key: &[u8],
         shape: &[u8],
+        on_mismatch: OnMismatch,
         copy: impl FnOnce(Stored<'_>) -> R,
     ) -> R {
         self.replica.fold_for(key);
@@ -60,11 +69,31 @@ impl Inner {
         if found.is_some() {
             self.memory.uses.record(key);
         }
+        let node = found.and_then(|found| found.place(shape));
+        if node.is_none() && found.is_some() && on_mismatch == OnMismatch::Report {
+            self.report_mismatch(source.values(), key, shape);
+        }
         copy(Stored {
-            node: found.and_then(|found| found.place(shape)),
+            node,
             deadline: found.and_then(|found| found.deadline()),
             is_stale,
         })
+    }
+
+    /// Reports that `key` has no value of the shape `wanted`, if it has another one in `values`.
+    ///
+    /// This looks the key up again, so that successful reads need not keep what they have found.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn report_mismatch(&self, values: Values<'_>, key: &[u8], wanted: &[u8]) {
+        let mismatches = &self.diagnostics.mismatches;
+        if let Some(found) = values.key(key)
+            && !has_passed(found.deadline())
+            && let Some(shape) = found.shapes().next()
+            && mismatches.record(self.now(), key, wanted, shape)
+        {
+            self.driver.wake();
+        }
     }
 
     /// Reads from the replica. While a long operation holds the lock, reads from the snapshot taken
@@ -123,4 +152,15 @@ enum Source<'a> {
     Replica(RwLockReadGuard<'a, Replica>),
     /// Boxed to keep the usual case small.
     Stale(Box<View>),
+}
+
+impl Source<'_> {
+    /// Returns the values as of time zero, when nothing has expired.
+    #[inline]
+    fn values(&self) -> Values<'_> {
+        match self {
+            Self::Replica(replica) => replica.values(0),
+            Self::Stale(view) => view.values(0),
+        }
+    }
 }

@@ -63,6 +63,7 @@ impl StoreStatus {
             subscriptions: store.subscribers.len(),
             subscriptions_behind: store.subscribers.behind(),
             conflicts: locked.conflicts,
+            mismatches: diagnostics.mismatches.current(store.now()),
             stocks: locked.stocks,
             roles: locked.roles,
             closed_budgets: locked.closed_budgets,

@@ -30,6 +30,7 @@ use crate::state::diagnostics::{BarrierCounts, PrimaryStatus, Repair, TwoSecrets
 use crate::state::disk::DiskStatus;
 use crate::state::histogram::Histogram;
 use crate::state::member_log::MemberEvent;
+use crate::state::mismatches::Mismatch;
 use crate::state::readiness::Readiness;
 use crate::status::profile::NodeProfile;
 use crate::status::roles::RoleStatus;
@@ -133,6 +134,8 @@ pub struct StoreStatus {
     /// A conflict caused by a local write is listed immediately. If too many keys arrive to track
     /// individually, as in a large catch-up, their conflicts are only found when they change again.
     pub conflicts: Vec<String>,
+    /// Recent reads that found only another type.
+    pub(crate) mismatches: Vec<Mismatch>,
     /// Recent refusals of a connection by the transport, or of a frame by the replica. Each has the
     /// node name, or the address if the name was unknown, and the reason. Duplicate node names are
     /// also reported here.

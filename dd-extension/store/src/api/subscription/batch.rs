@@ -158,10 +158,14 @@ impl<T: Crdt> SubscriptionAll<T> {
         }
         let mut batch = Vec::new();
         for (name, changes) in names {
-            let value = values.value(&name, &self.shape).map(NodeRef::to_node);
-            if value.is_some() {
-                store.memory.uses.record(&name);
-            }
+            let value = values.key(&name).and_then(|found| {
+                let value = found.value(&self.shape);
+                match value {
+                    Some(_) => store.memory.uses.record(&name),
+                    None => store.report_mismatch(values, &name, self.shape.name()),
+                }
+                value.map(NodeRef::to_node)
+            });
             batch.extend(self.record_delivery(name, Snapshot::new(value), changes));
         }
         self.scan = Scan::Done;

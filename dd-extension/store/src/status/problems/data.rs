@@ -69,8 +69,15 @@ impl Diagnosis<'_> {
             let text = format!("the key {key} has values of several types");
             let remedy = "Once no program needs the old type, remove only its value: update the \
                 key as that type, and call `clear()`, or `reset()` on a `PnCounter` and \
-                `disable()` on an `EwFlag`. Deleting the key would remove the values of all types";
+                `disable()` on an `EwFlag`. Deleting the key would remove the values of all types. \
+                See \"Two types at one key\" in the manual";
             self.report(ProblemKind::TypeConflict, text, remedy);
+        }
+        for mismatch in &status.mismatches {
+            let remedy = "The read found nothing. That is expected if the program uses both types \
+                on purpose. Otherwise its type has changed: read the stored type too";
+            self.report(ProblemKind::TypeMismatch, mismatch.describe(), remedy)
+                .node = Some(status.replica.node.clone());
         }
     }
 }
