@@ -44,7 +44,7 @@ pub enum StoreError {
          example `OwnedKeys::all`"
     )]
     PartOfFamily,
-    /// The value was written as a different type.
+    /// The stored bytes are not a valid payload of the requested type.
     #[error(transparent)]
     Payload(#[from] PayloadError),
     /// The key is invalid, or the value exceeds a limit.
