@@ -1,9 +1,14 @@
 //! JSON-encoded payloads, which support adding and removing fields.
 
+mod diagnosis;
+
 use std::cell::Cell;
+use std::fmt;
+use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 
-use serde::de::{DeserializeOwned, Error as _};
+use crdt_core::JSON_TEXT;
+use serde::de::{self, DeserializeOwned, Error as _, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -15,33 +20,37 @@ use serde_json::Value;
 ///
 /// The default encoding omits field names, so a struct that gains a field cannot read older data.
 /// With `Json`, fields can be added, removed and reordered. A new field must be an `Option` or have
-/// `#[serde(default)]`. Nodes on the older version can read newer values, but ignore unknown fields
-/// and drop them when they write the value back.
+/// `#[serde(default)]`. A release drops the fields that it does not know when it writes a value
+/// back, unless it collects them with `#[serde(flatten)]`. `dd_extension::guide::payloads` has the
+/// steps for each kind of change.
 ///
 /// ```
 /// use dd_extension::types::{Json, LwwRegister};
 /// use dd_extension::{Keys, Store, StoreError};
 /// use serde::{Deserialize, Serialize};
 ///
-/// #[derive(Serialize, Deserialize)]
+/// #[derive(Default, Serialize, Deserialize)]
 /// struct User {
 ///     name: String,
 ///     mail: Option<String>, // added in version 2
+///     #[serde(flatten)]
+///     unknown: serde_json::Map<String, serde_json::Value>,
 /// }
 ///
 /// const USERS: Keys<LwwRegister<Json<User>>> = Keys::with_prefix("user/");
 ///
 /// fn rename(store: &Store, id: u64, name: &str) -> Result<(), Box<dyn std::error::Error>> {
 ///     let key = USERS.key(id);
-///     let mail = store.value(&key)?.and_then(|Json(user)| user.mail);
-///     let user = User { name: name.to_owned(), mail };
-///     store.update(&key, |stored| stored.set(&Json(user)))?;
+///     let mut user = store.value(&key)?.unwrap_or_default();
+///     user.name = name.to_owned();
+///     store.update(&key, |stored| stored.set(&user))?;
 ///     Ok(())
 /// }
 /// ```
 ///
 /// JSON is larger and slower than the default encoding. A value written as `T` cannot be read as
-/// `Json<T>`.
+/// `Json<T>`. Reading JSON that `T` does not accept fails with
+/// [`PayloadError::Json`](crdt_core::PayloadError::Json).
 ///
 /// In a human-readable format, such as a view of a record passed to `serde_json`, a `Json<T>`
 /// appears exactly like a `T`.
@@ -81,13 +90,44 @@ impl<T: Serialize> Serialize for Json<T> {
 /// From a human-readable format, this accepts either a `T` or a string that holds a `T` as JSON.
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = if deserializer.is_human_readable() && !IN_STORED_TEXT.get() {
+        let value = if IN_STORED_TEXT.get() {
+            parse_stored(&String::deserialize(deserializer)?)
+        } else if deserializer.is_human_readable() {
             let shown = Value::deserialize(deserializer)?;
             T::deserialize(&shown).or_else(|error| shown.as_str().map_or(Err(error), parse_stored))
         } else {
-            parse_stored(&String::deserialize(deserializer)?)
+            deserializer.deserialize_newtype_struct(JSON_TEXT, StoredText(PhantomData))?
         };
         value.map(Self).map_err(D::Error::custom)
+    }
+}
+
+/// Parses the stored text of a `Json<T>`. Its own errors become a `PayloadError::Json`.
+struct StoredText<T>(PhantomData<T>);
+
+impl<'de, T: DeserializeOwned> Visitor<'de> for StoredText<T> {
+    /// An error here means that the text is not JSON at all, so it was written as a binary type.
+    type Value = serde_json::Result<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string of JSON")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
+        let parsed = parse_stored(text);
+        if parsed.is_err()
+            && let Ok(stored) = serde_json::from_str(text)
+        {
+            return Err(E::custom(in_stored_text(|| {
+                diagnosis::explain::<T>(&stored)
+            })));
+        }
+        Ok(parsed)
+    }
+
+    /// Binary formats other than that of the store call this.
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, text: D) -> Result<Self::Value, D::Error> {
+        Ok(parse_stored(&String::deserialize(text)?))
     }
 }
 
@@ -148,6 +188,12 @@ mod tests {
         let user = Causal::<LwwRegister<Json<Before>>>::load(&user.encode(), ReplicaId::new(3, 1))
             .unwrap();
         assert_eq!(user.view().get().unwrap().unwrap().0.name, name);
+    }
+
+    #[test]
+    fn an_application_can_use_a_binary_format_of_its_own() {
+        let bytes = postcard::to_allocvec(&Json([1, 2])).unwrap();
+        assert_eq!(postcard::from_bytes(&bytes), Ok(Json([1, 2])));
     }
 
     #[test]

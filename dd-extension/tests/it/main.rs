@@ -24,6 +24,7 @@ mod history;
 mod history_limits;
 mod hostile;
 mod joining;
+mod json_errors;
 mod keys;
 mod large_transfers;
 mod leaving;

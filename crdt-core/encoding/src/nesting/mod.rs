@@ -3,6 +3,7 @@
 //! Serde recurses once per level. Without a limit, a deeply nested payload would overflow the stack
 //! of the thread that reads it, which aborts the process.
 
+use alloc::string::String;
 use core::cell::Cell;
 
 mod read;
@@ -20,11 +21,18 @@ pub(crate) use write::DepthLimitedWriter;
 /// build. Rust threads have 2 MiB by default.
 pub const MAX_NESTING: usize = 256;
 
+/// The name of the newtype struct as which a `Json` payload asks for its text.
+///
+/// Postcard discards the messages of errors. For this name, our reader passes the text to the
+/// visitor itself, and keeps the visitor's message for `PayloadError::Json`.
+pub const JSON_TEXT: &str = "$crdt_core::JsonText";
+
 /// Tracks how many more nesting levels may be entered.
-#[derive(Debug)]
 pub(crate) struct Levels {
     left: Cell<usize>,
     exceeded: Cell<bool>,
+    /// Why a `Json` payload was rejected. Like `exceeded`, this doesn't fit in postcard's error.
+    pub(crate) json_error: Cell<Option<String>>,
 }
 
 impl Levels {
@@ -32,6 +40,7 @@ impl Levels {
         Self {
             left: Cell::new(MAX_NESTING),
             exceeded: Cell::new(false),
+            json_error: Cell::new(None),
         }
     }
 

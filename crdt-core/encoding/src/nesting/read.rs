@@ -1,12 +1,14 @@
 //! A deserializer adapter that enforces the nesting limit.
 
+use alloc::string::ToString;
 use core::fmt;
 
 use serde::de::{
-    DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess,
+    VariantAccess, Visitor, value,
 };
 
-use crate::nesting::Levels;
+use crate::nesting::{JSON_TEXT, Levels};
 
 /// Wraps a deserializer, seed, visitor or access type to track the nesting depth.
 pub(crate) struct DepthLimitedReader<'l, T>(pub(crate) T, pub(crate) &'l Levels);
@@ -44,13 +46,31 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for DepthLimitedReader<'_, D> 
 
     nested! {
         deserialize_option()
-        deserialize_newtype_struct(name: &'static str)
         deserialize_seq()
         deserialize_tuple(len: usize)
         deserialize_tuple_struct(name: &'static str, len: usize)
         deserialize_map()
         deserialize_struct(name: &'static str, fields: &'static [&'static str])
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        let Self(inner, levels) = self;
+        if name == JSON_TEXT {
+            let text = <&str>::deserialize(inner)?;
+            return visitor.visit_str(text).map_err(|error: value::Error| {
+                levels.json_error.set(Some(error.to_string()));
+                D::Error::custom(error)
+            });
+        }
+        let _level = levels
+            .enter()
+            .ok_or_else(|| D::Error::custom("nested too deeply"))?;
+        inner.deserialize_newtype_struct(name, DepthLimitedReader(visitor, levels))
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(
