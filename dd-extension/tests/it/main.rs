@@ -23,6 +23,7 @@ mod handles;
 mod history;
 mod history_limits;
 mod hostile;
+mod idle_rules;
 mod joining;
 mod json_errors;
 mod keys;

@@ -25,7 +25,7 @@ async fn status_json_field_names_are_stable() {
     let status = nodes[0].store.status().unwrap();
     let data = serde_json::to_value(&status).unwrap();
     let all = "agreement all_readers alone_since_ms barriers caught_up certificate certificate_until_ms cluster conflicts context disk \
-        diverged events evicted_keys eviction expected_nodes fingerprint frames_refused keys member_events members memory_bytes memory_ceiling_bytes memory_in_use_bytes memory_limit_bytes node out_of_memory \
+        diverged events evicted_keys eviction expected_nodes fingerprint frames_refused idle_timeouts keys member_events members memory_bytes memory_ceiling_bytes memory_in_use_bytes memory_limit_bytes node out_of_memory \
         prefixes primary problems readers records redis redis_certificate redis_certificate_until_ms refusal_count refusals regions repairs replica \
         role roles scrubs sealed sessions source standstill stocks subscriptions subscriptions_behind syncing syncs_started traffic transport values version votes writers";
     assert_eq!(names(&data), all.split_whitespace().collect());

@@ -149,6 +149,9 @@ impl Store {
     /// The timeout is replicated, so it only needs to be set on one node. If several prefixes match
     /// a key, the longest applies.
     ///
+    /// It is stored like data, so it still applies after a rollback to a release without this call.
+    /// The [status](crate::StoreStatus::idle_timeouts) lists the stored timeouts.
+    ///
     /// The timeout must be at least one second ([`MIN_IDLE`](crate::MIN_IDLE)). It is rounded up to
     /// milliseconds and capped at 100 years ([`MAX_IDLE`](crate::MAX_IDLE)). It is only a lower
     /// bound: nodes check for idle keys once a second, and each node waits an extra second for

@@ -55,6 +55,7 @@ impl StoreStatus {
             alone_since,
             standstill: *diagnostics.last_stall.lock(),
             prefixes,
+            idle_timeouts: locked.idle_timeouts,
             member_events,
             all_readers: store.membership.readers.lock().clone(),
             regions: locked.regions,
@@ -115,6 +116,7 @@ struct ReplicaSection {
     regions: Vec<RegionStatus>,
     profiles: BTreeMap<NodeId, NodeProfile>,
     conflicts: Vec<String>,
+    idle_timeouts: BTreeMap<String, Duration>,
     stocks: StockStatus,
     roles: Vec<RoleStatus>,
     closed_budgets: Vec<(&'static str, Duration)>,
@@ -140,6 +142,10 @@ impl ReplicaSection {
             regions,
             profiles: NodeProfile::all(store, &replica),
             conflicts: current_conflicts(&replica, conflicts),
+            idle_timeouts: replica
+                .idle_timeouts()
+                .map(|(prefix, timeout)| (key_text(prefix).into_owned(), *timeout))
+                .collect(),
             stocks: StockStatus::of(store, &replica),
             roles: RoleStatus::all(store, &replica),
             closed_budgets: store.leases.closed_groups(&replica, store.now()),

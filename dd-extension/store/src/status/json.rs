@@ -129,11 +129,16 @@ fn data_section(status: &StoreStatus) -> Value {
     let replica = &status.replica;
     let prefixes = status.prefixes.iter();
     let prefixes = prefixes.map(|(prefix, keys)| json!({ "prefix": prefix, "keys": keys }));
+    let idle_timeouts = status
+        .idle_timeouts
+        .iter()
+        .map(|(prefix, timeout)| json!({ "prefix": prefix, "timeout_ms": millis(timeout) }));
     let awaited = status.records_awaited.by_peer.iter();
     let awaited: BTreeMap<_, _> = awaited.map(|(node, n)| (node.as_str(), n)).collect();
     json!({
         "keys": replica.keys,
         "prefixes": prefixes.collect::<Value>(),
+        "idle_timeouts": idle_timeouts.collect::<Value>(),
         "values": status.values(),
         "events": replica.context.len(),
         "writers": replica.context.origins(),

@@ -61,6 +61,7 @@ const REGION_LAG_THRESHOLD: Duration = Duration::from_secs(60);
 /// | `keys`, `events`, `writers` | the number of keys, of events seen, and of replicas that have their own entry in the context |
 /// | `values` | the number of values under all keys: [`StoreStatus::values`] |
 /// | `prefixes` | `prefix` and number of `keys` for the first 32 prefixes that several keys share, such as `cart/` |
+/// | `idle_timeouts` | `prefix` and `timeout_ms` of each stored [idle timeout](Store::expire_idle) |
 /// | `expected_nodes` | the configured cluster size, or null |
 /// | `alone_since_ms` | since when no other node has been up, or null if one is up. A read replica has received no updates since then |
 /// | `standstill` | the last process stall: when it ended (`ended_ms`) and its duration (`lasted_ms`), or null if there was none |
@@ -114,6 +115,8 @@ pub struct StoreStatus {
     pub standstill: Option<(SystemTime, Duration)>,
     /// The first prefixes shared by several keys, such as `cart/`, each with its key count.
     pub prefixes: Vec<(String, usize)>,
+    /// The stored [idle timeouts](Store::expire_idle) by key prefix, whichever node has set them.
+    pub idle_timeouts: BTreeMap<String, Duration>,
     /// Recent state changes of other members observed since startup, oldest first.
     pub member_events: Vec<MemberEvent>,
     /// All known read replicas, as returned by [`Cluster::readers`](crate::Cluster::readers).

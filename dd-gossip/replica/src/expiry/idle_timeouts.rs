@@ -117,6 +117,10 @@ impl IdleTimeouts {
 }
 
 impl Expiry {
+    pub(crate) fn idle_timeouts(&self) -> impl Iterator<Item = (&Name, &Duration)> {
+        self.idle.by_prefix.iter()
+    }
+
     /// Implements [`Replica::expire_idle`](crate::Replica::expire_idle).
     pub(crate) fn expire_idle(
         &mut self,
