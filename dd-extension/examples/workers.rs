@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Seek, Write};
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -27,6 +28,7 @@ use dd_extension::{
     Budgets, Cluster, ClusterConfig, DistributedData, Error, FencingToken, Keys, LeaderGuard,
     NodeId, OwnedKeys, Role, SpendError, Store, StoreConfig, StoreError,
 };
+use futures::FutureExt;
 use tokio::signal;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -143,8 +145,14 @@ const PLANNER: Role = Role::new("planner");
 
 /// Runs `keep_planning` whenever this node leads, until the store stops.
 async fn run_singleton(store: &Store, plan: &Path) -> Result<(), Error> {
-    let task = |leader| keep_planning(leader, plan);
+    let task = |leader| catch_panic(keep_planning(leader, plan));
     Ok(PLANNER.run(store, task).await?)
+}
+
+/// Turns a panic into an error, after which this node campaigns again.
+async fn catch_panic(task: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    let outcome = AssertUnwindSafe(task).catch_unwind().await;
+    outcome.unwrap_or_else(|_| Err(Error::other("the task panicked")))
 }
 
 /// Writes a plan every second. If that fails or hangs, another node gets its turn.
@@ -211,4 +219,23 @@ async fn run_schedule(store: &Store) -> Result<(), Error> {
         }
         sleep(PERIOD / 10).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_remains_after_the_task_has_panicked_on_every_node() {
+    let cluster = dd_testkit::TestCluster::start(StoreConfig::default()).await;
+    let role = PLANNER.allow_token_reset();
+    let starts = std::cell::Cell::new(0);
+    let work = async || {
+        starts.set(starts.get() + 1);
+        assert!(starts.get() > 6, "a bad job");
+        std::future::pending().await
+    };
+    let run = async |node| {
+        role.run(&cluster.store(node), |_| catch_panic(work()))
+            .await
+    };
+    let all = futures::future::join_all(["a", "b", "c"].map(run));
+    assert!(timeout(Duration::from_secs(60), all).await.is_err());
+    assert_eq!(starts.get(), 7);
 }

@@ -20,6 +20,7 @@ mod primary;
 mod rate_limit;
 mod reads;
 mod repair;
+mod role_contract;
 mod role_tasks;
 mod roles;
 mod servers;
@@ -29,4 +30,6 @@ mod tap;
 mod tracking;
 mod values;
 mod wakeups;
+#[path = "../it/warnings.rs"]
+mod warnings;
 mod web;

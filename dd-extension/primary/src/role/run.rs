@@ -37,6 +37,9 @@ impl Role {
     /// | The task panics, or this future is dropped | The role is handed over. A panic reaches the caller. |
     /// | The task hangs | It keeps the role, so give its steps a timeout. |
     ///
+    /// After a panic, this node no longer campaigns, but still reports `no_leader` if the role
+    /// stays vacant. `dd_extension::guide::leadership` shows how to turn a panic into an error.
+    ///
     /// The task is always dropped before the role is handed over. That does not end what it has
     /// spawned, so give such work a clone of the guard, and let it check
     /// [`is_lost`](LeaderGuard::is_lost). This runs on any executor.

@@ -166,9 +166,9 @@ impl FollowedRole {
         is_first
     }
 
-    /// Records the end of the campaign.
+    /// Records the end of the campaign, and whether a panic is unwinding it.
     pub fn end_campaign(&self) {
-        self.change(RoleRecord::end_campaign);
+        self.change(|record, now| record.end_campaign(now, std::thread::panicking()));
     }
 
     /// Records that this process has claimed a term, or that it has resigned one.

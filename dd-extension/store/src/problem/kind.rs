@@ -140,7 +140,7 @@ pub enum ProblemKind {
     ManyNames,
     /// A removed member may still return, so deleted and expired counters keep their memory.
     RemovedMemberAwaited,
-    /// This node campaigns for a role, and nobody has led it for some time.
+    /// This node campaigns for a role or did until a panic, and nobody has led it for some time.
     NoLeader,
     /// The leader of a role is connected, but none of its messages arrive.
     LeaderSilent,

@@ -41,6 +41,8 @@ pub struct RoleView {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
     NoLeader(PrimaryOutage, Duration),
+    /// Nobody leads, and this node's campaign has ended in a panic.
+    Panicked(Duration),
     SilentLeader(Duration),
     /// The number of terms that have begun within a time.
     Turnover(usize, Duration),
@@ -71,6 +73,9 @@ struct CampaignTime {
     since: Time,
     /// `None` while a campaign or its guard exists.
     ended: Option<Time>,
+    /// Whether a panic has ended the campaign. The application did not mean to give the role up
+    /// then, so the campaign counts as running until the next one begins.
+    has_panicked: bool,
 }
 
 impl RoleRecord {
@@ -96,16 +101,29 @@ impl RoleRecord {
     /// Records the start of a campaign in a cluster of `nodes`.
     pub(crate) fn begin_campaign(&mut self, nodes: usize, now: Time) {
         let since = self.campaigning_since(now).unwrap_or(now);
-        (self.nodes, self.campaign) = (nodes, Some(CampaignTime { since, ended: None }));
+        self.nodes = nodes;
+        self.campaign = Some(CampaignTime {
+            since,
+            ended: None,
+            has_panicked: false,
+        });
     }
 
-    pub(crate) fn end_campaign(&mut self, now: Time) {
-        self.campaign.iter_mut().for_each(|it| it.ended = Some(now));
+    pub(crate) fn end_campaign(&mut self, now: Time, has_panicked: bool) {
+        if let Some(campaign) = &mut self.campaign {
+            campaign.ended = Some(now);
+            campaign.has_panicked = has_panicked;
+        }
+    }
+
+    fn has_panicked(&self) -> bool {
+        self.campaign.is_some_and(|it| it.has_panicked)
     }
 
     fn campaigning_since(&self, now: Time) -> Option<Time> {
-        let is_recent = |it: &CampaignTime| it.ended.is_none_or(|at| now.since(at) < RETRY_TIME);
-        self.campaign.filter(is_recent).map(|it| it.since)
+        let campaign = self.campaign?;
+        let is_recent = campaign.ended.is_none_or(|at| now.since(at) < RETRY_TIME);
+        (is_recent || campaign.has_panicked).then_some(campaign.since)
     }
 
     /// Returns true if the role is unused and has no term. The number of the others is limited.
@@ -194,7 +212,10 @@ impl RoleRecord {
         let lasting = match self.leaderless_since {
             Some(at) => Some(now.since(at.max(since)))
                 .filter(is_long)
-                .map(|time| Trouble::NoLeader(obstacle, time)),
+                .map(|time| match obstacle {
+                    PrimaryOutage::Electing if self.has_panicked() => Trouble::Panicked(time),
+                    _ => Trouble::NoLeader(obstacle, time),
+                }),
             // A leader behind a broken link is silent too, but the others hear it.
             None => (view.running.and(view.silence))
                 .filter(is_long)

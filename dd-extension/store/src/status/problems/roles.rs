@@ -18,6 +18,13 @@ impl Diagnosis<'_> {
                     let problem = self.report(ProblemKind::NoLeader, text, remedy_for(obstacle));
                     problem.since = now.checked_sub(*time);
                 }
+                Some(Trouble::Panicked(time)) => {
+                    let text = format!("the role {name} has no leader");
+                    let remedy = "A panic has ended this node's campaign. Fix its cause, and \
+                        restart the process or campaign again. `Role::run` only retries a task \
+                        that returns an error";
+                    self.report(ProblemKind::NoLeader, text, remedy).since = now.checked_sub(*time);
+                }
                 Some(Trouble::SilentLeader(time)) => {
                     let text = format!("the leader of the role {name} is connected, but silent");
                     let remedy = "No node takes over until it is down. Check that node and the \
