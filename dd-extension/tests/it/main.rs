@@ -55,6 +55,7 @@ mod stale_disks;
 mod status;
 mod streams;
 mod subscriptions;
+mod synchronous;
 mod test_cluster;
 mod traits;
 mod transactions;

@@ -151,11 +151,14 @@ pub enum ProblemKind {
     /// A recent read on this node returned the empty value, because its key only holds another
     /// type.
     TypeMismatch,
+    /// The runtime has not run the store's task for several seconds, so nothing is replicated.
+    DriverStalled,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 59] = [
+    pub(crate) const ALL: [Self; 60] = [
+        Self::DriverStalled,
         Self::Diverged,
         Self::ForeignData,
         Self::NoSource,

@@ -28,6 +28,8 @@ const MAX_PREFIXES: usize = 32;
 impl StoreStatus {
     pub(crate) fn of(store: &Inner) -> Self {
         let diagnostics = &store.diagnostics;
+        // Check this first, because the driver may be waiting for the same locks as we are.
+        let driver_stall = store.driver_stall();
         let locked = ReplicaSection::of(store);
         let now = SystemTime::now();
         let (valid_until, certificate) = certificate(store, now).unzip();
@@ -54,6 +56,7 @@ impl StoreStatus {
             expected_nodes: store.membership.expected_nodes,
             alone_since,
             standstill: *diagnostics.last_stall.lock(),
+            driver_stall,
             prefixes,
             idle_timeouts: locked.idle_timeouts,
             member_events,

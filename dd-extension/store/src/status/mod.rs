@@ -113,6 +113,8 @@ pub struct StoreStatus {
     pub alone_since: Option<SystemTime>,
     /// End time and duration of the last process stall, such as a machine suspend.
     pub standstill: Option<(SystemTime, Duration)>,
+    /// For how long the runtime has failed to run the driver, if that is a problem.
+    pub(crate) driver_stall: Option<Duration>,
     /// The first prefixes shared by several keys, such as `cart/`, each with its key count.
     pub prefixes: Vec<(String, usize)>,
     /// The stored [idle timeouts](Store::expire_idle) by key prefix, whichever node has set them.

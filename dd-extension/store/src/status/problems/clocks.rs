@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dd_gossip::NodeId;
 
-use super::{Diagnosis, ProblemKind, format_duration};
+use super::{Diagnosis, Problem, ProblemKind, format_duration};
 
 /// How long a process stall is listed.
 const STALL_RETENTION: Duration = Duration::from_secs(10 * 60);
@@ -14,6 +14,22 @@ const SKEW_GRACE_PERIOD: Duration = Duration::from_secs(30);
 const SKEW_THRESHOLD_MS: u64 = 1000;
 
 impl Diagnosis<'_> {
+    pub(super) fn check_driver(&mut self) {
+        let Some(late) = self.status.driver_stall else {
+            return;
+        };
+        let text = format!(
+            "the store's task has not run for {}, so this node replicates nothing",
+            format_duration(late)
+        );
+        let remedy = "Start the store on a multi-thread tokio runtime, and don't block its \
+            threads. A current-thread runtime only runs tasks during `block_on`";
+        self.found.push(Problem {
+            since: self.now.checked_sub(late),
+            ..Problem::of_node(self.local(), ProblemKind::DriverStalled, text, remedy)
+        });
+    }
+
     /// Reports clocks that differ from the median. With only two clocks, we can't tell which is
     /// wrong.
     pub(super) fn check_clocks(&mut self) {
@@ -22,8 +38,9 @@ impl Diagnosis<'_> {
             let ago = self.now.duration_since(ended).unwrap_or_default();
             if ago < STALL_RETENTION {
                 let text = format!("this process stalled for {}", format_duration(lasted));
-                let remedy = "Its machine was suspended, migrated or overloaded. Other nodes \
-                    consider a node down if it stalls for several seconds";
+                let remedy = "Its machine was suspended, migrated or overloaded, or its runtime \
+                    was not running. Other nodes consider a node down if it stalls for several \
+                    seconds";
                 self.report(ProblemKind::StoodStill, text, remedy).since = Some(ended);
             }
             if ago < SKEW_GRACE_PERIOD {

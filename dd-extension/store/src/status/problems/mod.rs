@@ -45,6 +45,7 @@ impl StoreStatus {
             now: SystemTime::now(),
             found: self.server_problems.clone(),
         };
+        diagnosis.check_driver();
         diagnosis.check_data();
         diagnosis.check_foreign_data();
         diagnosis.check_stocks();
