@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dd_extension::types::{Json, LwwRegister, PnCounter, record};
+use dd_extension::types::{Json, LwwRegister, PnCounter, PnCounterView, record};
 use dd_extension::{
     Cluster, ClusterConfig, Key, Member, MemberState, PresenceChange, SharedSecret, StopError,
-    StoreConfig,
+    StoreConfig, StoreError,
 };
 use dd_testkit::TestCluster;
 use futures::FutureExt;
@@ -70,6 +70,49 @@ async fn clones_of_a_shared_handle_decode_each_change_once() {
         assert_eq!(*request.get().unwrap(), 7);
     }
     assert_eq!(decoded.load(Ordering::Relaxed), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_read_holds_no_lock_and_fails_like_other_calls() {
+    let node = Node::alone().await;
+    let shared = node.store.cached_shared(&HITS, |it| it.value()).unwrap();
+    node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+    // The first read decodes the value, and the second finds it current.
+    for count in [1, 2] {
+        let seen = shared.read(|outer| {
+            node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+            (shared.read(|inner| *inner).unwrap(), *outer)
+        });
+        assert_eq!(seen, Ok((count + 1, count)));
+    }
+    let inside = node.store.update(&HITS, |_| shared.read(|_| ()));
+    assert_eq!(inside, Ok(Err(StoreError::InsideClosure)));
+    node.dd.stop().await.unwrap();
+    assert_eq!(shared.read(|_| ()), Err(StoreError::Stopped));
+}
+
+#[tokio::test]
+async fn threads_see_their_own_writes_through_a_shared_handle() {
+    let node = Node::alone().await;
+    let last_decoded = AtomicU64::new(0);
+    let decode = move |hits: PnCounterView<'_>| {
+        let rank = hits.value() as u64 + 1;
+        assert!(
+            last_decoded.swap(rank, Ordering::Relaxed) < rank,
+            "decoded twice"
+        );
+        hits.value()
+    };
+    let shared = node.store.cached_shared(&HITS, decode).unwrap();
+    let count = || {
+        for _ in 0..500 {
+            node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+            let stored = node.store.read(&HITS, |hits| hits.value()).unwrap();
+            assert_eq!(shared.read(|cached| *cached >= stored), Ok(true));
+        }
+    };
+    std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(count))));
+    assert_eq!(*shared.get().unwrap(), 2000);
 }
 
 #[tokio::test(start_paused = true)]

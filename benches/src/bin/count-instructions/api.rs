@@ -102,6 +102,17 @@ pub(crate) fn read(size: u64) -> usize {
     })
 }
 
+pub(crate) fn read_missing(size: u64) -> usize {
+    with_store(size, |store, _| {
+        let keys: Vec<_> = (size..size + BATCH).map(key).collect();
+        counted(&mut || {
+            for key in &keys {
+                black_box(store.read(key, |counter| counter.value()).expect(RUNNING));
+            }
+        });
+    })
+}
+
 pub(crate) fn update(size: u64) -> usize {
     with_store(size, |store, keys| {
         counted(&mut || keys.iter().for_each(|key| add(store, key)));
@@ -141,6 +152,18 @@ pub(crate) fn read_cached(size: u64) -> usize {
         counted(&mut || {
             for _ in 0..BATCH {
                 black_box(black_box(&mut cached).get().expect(RUNNING));
+            }
+        });
+    })
+}
+
+pub(crate) fn read_shared(size: u64) -> usize {
+    with_store(size, |store, keys| {
+        let shared = store.cached_shared(&keys[0], |counter| counter.value());
+        let shared = shared.expect(RUNNING);
+        counted(&mut || {
+            for _ in 0..BATCH {
+                black_box(black_box(&shared).read(|count| *count).expect(RUNNING));
             }
         });
     })

@@ -35,7 +35,9 @@ const TYPES: [(&str, Job, Job); 0] = [];
 /// The store benchmarks, which have no counterpart in other libraries.
 const STORE: &[Operation] = &[
     ("store API: read a counter", api::read),
+    ("store API: read a missing key", api::read_missing),
     ("store API: read through a cached handle", api::read_cached),
+    ("store API: read through a shared handle", api::read_shared),
     ("store API: add to a counter", api::update),
     (
         "store API: add to a counter, two peers",

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 use dd_gossip::KeyVersion;
-use parking_lot::RwLock;
+use parking_lot::Mutex;
 
-use crate::api::{Store, reentrancy};
+use crate::api::Store;
 use crate::error::StoreError;
 use crate::key::Key;
 use crate::state::reads::{OnMismatch, has_passed};
@@ -49,9 +50,19 @@ pub struct Cached<V> {
 /// A [`Cached`] value that is read through `&self`. Created by [`Store::cached_shared`].
 ///
 /// All clones share one decoded value, so a change is decoded once, however often the handle is
-/// cloned. Use it in the state of a web service. It has the guarantees of `Cached`, but
-/// [`get`](Self::get) takes a read lock of its own.
-pub struct SharedCached<V>(Arc<RwLock<Cached<Arc<V>>>>);
+/// cloned. Use it in the state of a web service. It has the guarantees of `Cached`.
+///
+/// [`read`](Self::read) scales across cores. [`get`](Self::get) does not, because it writes to a
+/// reference count that all threads share.
+pub struct SharedCached<V>(Arc<Shared<V>>);
+
+/// Aligned, so that cloning a handle does not write to the cache line that reads load.
+#[repr(align(128))]
+struct Shared<V> {
+    current: ArcSwap<Cached<Arc<V>>>,
+    /// Held while `current` is replaced, so that a change is only decoded once.
+    refreshing: Mutex<()>,
+}
 
 /// The store and key from which a cached value is read.
 #[derive(Clone)]
@@ -120,8 +131,8 @@ impl Store {
         })
     }
 
-    /// Like [`cached`](Self::cached), but returns a handle that tasks can share. Other calls of its
-    /// [`get`](SharedCached::get) wait while `decode` runs.
+    /// Like [`cached`](Self::cached), but returns a handle that tasks can share. Its other readers
+    /// wait while `decode` runs.
     ///
     /// # Errors
     ///
@@ -132,7 +143,10 @@ impl Store {
         decode: impl Fn(T::View<'_>) -> V + Send + Sync + 'static,
     ) -> Result<SharedCached<V>, StoreError> {
         let cached = self.cached(key, move |view| Arc::new(decode(view)))?;
-        Ok(SharedCached(Arc::new(RwLock::new(cached))))
+        Ok(SharedCached(Arc::new(Shared {
+            current: ArcSwap::from_pointee(cached),
+            refreshing: Mutex::new(()),
+        })))
     }
 }
 
@@ -143,15 +157,41 @@ impl<V> SharedCached<V> {
     ///
     /// Fails like [`Cached::get`].
     pub fn get(&self) -> Result<Arc<V>, StoreError> {
+        self.with_current(Arc::clone)
+    }
+
+    /// Passes the current value to `read`. Unlike [`get`](Self::get), this writes to no memory that
+    /// threads share, so it gets faster with more cores.
+    ///
+    /// No lock is held while `read` runs, so it may call the store or this handle.
+    ///
+    /// # Errors
+    ///
+    /// Fails like `get`.
+    pub fn read<R>(&self, read: impl FnOnce(&V) -> R) -> Result<R, StoreError> {
+        self.with_current(|value| read(&**value))
+    }
+
+    fn with_current<R>(&self, read: impl FnOnce(&Arc<V>) -> R) -> Result<R, StoreError> {
+        let cached = self.0.current.load();
         // Check before locking: a thread that holds our lock may be waiting for the caller's update.
-        reentrancy::check_outside()?;
-        let cached = self.0.read();
         cached.source.store.check()?;
         if cached.is_current() {
-            return Ok(Arc::clone(&cached.value));
+            return Ok(read(&cached.value));
         }
         drop(cached);
-        self.0.write().get().map(Arc::clone)
+        Ok(read(&self.refresh().value))
+    }
+
+    #[cold]
+    fn refresh(&self) -> Arc<Cached<Arc<V>>> {
+        let _refreshing = self.0.refreshing.lock();
+        let mut cached = self.0.current.load_full();
+        if !cached.is_current() {
+            Arc::make_mut(&mut cached).refresh();
+            self.0.current.store(Arc::clone(&cached));
+        }
+        cached
     }
 }
 
@@ -163,7 +203,8 @@ impl<V> Clone for SharedCached<V> {
 
 impl<V> fmt::Debug for SharedCached<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SharedCached").field(&self.0).finish()
+        let cached = self.0.current.load_full();
+        f.debug_tuple("SharedCached").field(&cached).finish()
     }
 }
 
