@@ -36,6 +36,7 @@ mod members;
 mod memory;
 mod memory_ceiling;
 mod memory_pressure;
+mod model_changes;
 mod node;
 mod owned;
 mod payloads;

@@ -1,0 +1,119 @@
+//! Changes of a `Json` payload.
+
+use dd_extension::types::{Json, LwwRegister};
+use dd_extension::{Error, Keys, Store};
+use serde::{Deserialize, Serialize};
+
+use super::payload::{OldPlan, Plan, release};
+use super::{Release, Row};
+
+#[derive(Default, Serialize, Deserialize)]
+struct User {
+    name: String,
+    /// The fields that only other releases know.
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
+}
+
+const USERS: Keys<LwwRegister<Json<User>>> = Keys::with_prefix("user/");
+
+fn rename(store: &Store, id: u32, name: &str) -> Result<(), Error> {
+    // Change the stored value, because a new `User` would lack the unknown fields.
+    let mut user = store.value(&USERS.key(id))?.unwrap_or_default();
+    user.name = name.to_owned();
+    Ok(store.update(&USERS.key(id), |stored| stored.set(&user))?)
+}
+
+pub(super) fn rows() -> Vec<Row> {
+    let plain = release!(Json { name: String });
+    let keeping_unknown = Release {
+        write: |store, id, number| rename(store, id, &number.to_string()),
+        ..plain
+    };
+    let with_age = release!(
+        Json {
+            name: String,
+            #[serde(default)]
+            age: u8
+        },
+        age = 40
+    );
+    let with_variant = release!(
+        Json {
+            name: String,
+            plan: Plan
+        },
+        plan = Plan::Paid
+    );
+    let wide = release!(
+        Json {
+            name: String,
+            bytes: i64
+        },
+        bytes = 1 << 40
+    );
+    vec![
+        Row {
+            change: "Add a field to a [`Json` payload](#json-payloads)",
+            careless: Some(release!(
+                Json {
+                    name: String,
+                    age: u8
+                },
+                age = 40
+            )),
+            steps: vec![plain, keeping_unknown, with_age],
+        },
+        Row {
+            change: "Remove a field from a `Json` payload",
+            careless: Some(plain),
+            steps: vec![
+                release!(Json {
+                    name: String,
+                    age: u8
+                }),
+                release!(Json {
+                    name: String,
+                    #[serde(default)]
+                    age: u8
+                }),
+                keeping_unknown,
+            ],
+        },
+        Row {
+            change: "Rename a field in a `Json` payload",
+            careless: Some(release!(Json { nickname: String })),
+            steps: vec![
+                plain,
+                release!(Json {
+                    #[serde(rename = "name")]
+                    nickname: String
+                }),
+            ],
+        },
+        Row {
+            change: "Add an enum variant to a `Json` payload",
+            careless: Some(with_variant),
+            steps: vec![
+                release!(Json {
+                    name: String,
+                    plan: OldPlan
+                }),
+                with_variant.only_reading_extras(),
+                with_variant,
+            ],
+        },
+        Row {
+            change: "Widen a number in a `Json` payload",
+            careless: Some(wide),
+            steps: vec![
+                release!(Json {
+                    name: String,
+                    bytes: u32
+                }),
+                wide.only_reading_extras(),
+                wide,
+            ],
+        },
+    ]
+}
