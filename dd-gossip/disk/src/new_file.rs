@@ -51,7 +51,7 @@ pub(super) fn write_file(
         next = file.write_part(store, &part)?;
         file.step();
     }
-    snapshot.end(&mut |record| file.write(record))?;
+    snapshot.end(None, &mut |record| file.write(record))?;
     file.sync()?;
     Ok((file.length, file.vote))
 }

@@ -16,8 +16,7 @@
 //! ```
 //!
 //! The second form of a commit omits the seals from its context. They are those of the preceding
-//! commit, and `sum` is their sum as 8 bytes. This version reads that form, but does not write it,
-//! because 0.1.3 takes it for damage, and a rollback has to open the file.
+//! commit, and `sum` is their sum as 8 bytes. 0.1.4 reads that form, and 0.1.3 takes it for damage.
 //!
 //! * `mark`: 4 random bytes, the same in every record of a file.
 //! * `length`: the length of `kind` and `body`, as 4 little-endian bytes.

@@ -42,6 +42,7 @@ mod rebasing;
 mod reconciliation;
 mod regions;
 mod sealing;
+mod short_commits;
 mod sick_members;
 mod situations;
 mod slices;

@@ -23,7 +23,7 @@ impl Diagnosis<'_> {
         let (_, names) = self.status.replica.origins;
         if names >= MANY_NAMES {
             let text = format!(
-                "{names} node names have written to this cluster, and each makes commits and \
+                "{names} node names have written to this cluster, and each makes restarts and \
                  majority reads slower"
             );
             let remedy = "Give the nodes names that they keep across restarts. To drop the old \
