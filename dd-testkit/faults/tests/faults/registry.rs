@@ -109,6 +109,25 @@ fn a_returning_node_leaves_the_registry_alone() {
     });
 }
 
+/// Node 1 is cut off, and then node 0, which is about to delete its keys. No process fails.
+#[test]
+fn a_partition_that_moves_leaves_the_registry_alone() {
+    for seconds in [5, 6, 7, 8] {
+        Scenario::new(3).run(async |cluster| {
+            let registry = Registry::start(cluster, 3).await;
+            cluster.isolate(&[1]);
+            cluster.wait(seconds).await;
+            cluster.isolate(&[0]);
+            cluster.wait(OUTAGE).await;
+            registry.assert_lists(&[1, 2], &[1, 2]);
+            registry.0.iter().for_each(|it| it.lock().lost.clear());
+            cluster.heal();
+            cluster.wait(10).await;
+            registry.assert_no_gap(&[1, 2]);
+        });
+    }
+}
+
 #[test]
 fn a_staggered_heal_leaves_the_registry_alone() {
     Scenario::new(3).run(async |cluster| {

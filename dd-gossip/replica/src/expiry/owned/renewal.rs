@@ -59,7 +59,12 @@ impl Renewal {
         let has_lost_deleter =
             lost.any(|lost| is_member(lost) && (is_minority || !self.upgraded.contains(lost)));
         // A node that is alone has no neighbour who could see a gap, so it waits for the first.
-        (has_lost_deleter || is_minority && loss.was_alone) && !self.reached.is_empty()
+        // Even if they are a majority, a member that is still missing may bring deletes later.
+        let misses_member = core
+            .peers
+            .other_members()
+            .any(|it| !self.reached.contains(it));
+        (has_lost_deleter || misses_member && loss.was_alone) && !self.reached.is_empty()
     }
 }
 
