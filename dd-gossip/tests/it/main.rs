@@ -10,6 +10,7 @@ mod context_gaps;
 mod counter_inheritance;
 mod counter_removals;
 mod damaged_commit;
+mod damaged_packets;
 mod deadline_index;
 mod determinism;
 mod disk;

@@ -143,12 +143,16 @@ impl Swim {
     }
 
     pub(super) fn handle_packet(&mut self, from: &NodeId, packet: &[u8]) -> Result<(), FrameError> {
-        let header = PostcardCodec.decode_header(packet);
-        let header: foca::Header<SwimId> =
-            header.map_err(|_| DecodeError::Invalid("membership packet"))?;
+        // foca applies a packet's updates before it notices trailing bytes or a wrong relay.
+        let header = validate(packet).ok_or(DecodeError::Invalid("membership packet"))?;
         if header.src.node != *from {
             return Err(FrameError::Untrue(
                 "membership packet names another node as its sender",
+            ));
+        }
+        if endpoint_of(&header.message) == Some(self.detector.foca.identity()) {
+            return Err(FrameError::Untrue(
+                "indirect membership packet names this node as both relay and endpoint",
             ));
         }
         // Other errors are harmless, such as packets for an old generation or a finished probe.
@@ -160,9 +164,6 @@ impl Swim {
             Err(foca::Error::Decode(_) | foca::Error::MalformedPacket) => {
                 Err(DecodeError::Invalid("membership packet").into())
             }
-            Err(foca::Error::IndirectForOurselves) => Err(FrameError::Untrue(
-                "indirect membership packet names this node as both relay and endpoint",
-            )),
             other => {
                 log_foca_error(other);
                 if matches!(header.message, foca::Message::Ack(_))
@@ -173,6 +174,30 @@ impl Swim {
                 Ok(())
             }
         }
+    }
+}
+
+/// Returns the header of `packet`, if nothing but well-formed updates follows it.
+fn validate(mut packet: &[u8]) -> Option<foca::Header<SwimId>> {
+    let header: foca::Header<SwimId> = PostcardCodec.decode_header(&mut packet).ok()?;
+    if let Some((count, rest)) = packet.split_first_chunk()
+        && header.message != foca::Message::Broadcast
+    {
+        packet = rest;
+        for _ in 0..u16::from_be_bytes(*count) {
+            Codec::<SwimId>::decode_member(&mut PostcardCodec, &mut packet).ok()?;
+        }
+    }
+    packet.is_empty().then_some(header)
+}
+
+/// Returns the third node that a message of an indirect probe names.
+fn endpoint_of(message: &foca::Message<SwimId>) -> Option<&SwimId> {
+    use foca::Message::{ForwardedAck, IndirectAck, IndirectPing, PingReq};
+    match message {
+        PingReq { target, .. } | IndirectAck { target, .. } => Some(target),
+        IndirectPing { origin, .. } | ForwardedAck { origin, .. } => Some(origin),
+        _ => None,
     }
 }
 
