@@ -33,6 +33,7 @@ mod membership;
 mod memory;
 mod memory_pressure;
 mod never_records;
+mod old_names;
 mod owned;
 mod profiles;
 mod protocol_violations;

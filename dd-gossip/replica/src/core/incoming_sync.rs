@@ -7,7 +7,7 @@ use crdt_core::kernel::Unit;
 use crdt_core::{Context, Dot, holds};
 use dd_gossip_keyspace::event_range::{Range, RangeFingerprint};
 use dd_gossip_sync::wire::frame::{Data, SyncKind};
-use dd_gossip_sync::{BufferedPush, End, Step};
+use dd_gossip_sync::{BufferedPush, End, Endpoints, Step};
 use dd_gossip_types::rng::Rng;
 use dd_gossip_types::{FrameError, NodeId, Time};
 
@@ -208,7 +208,11 @@ impl Core {
     fn receive_data(&mut self, now: Time, node: &NodeId, data: &Data) -> Result<Step, FrameError> {
         let hashes = self.keys.hashes();
         let process = self.peers.process_mut(node)?;
-        let from = (process.replica, self.keys.context());
+        let from = Endpoints {
+            sender: process.replica,
+            reported: &process.reported,
+            here: self.keys.context(),
+        };
         let incoming = &mut process.catch_up.incoming;
         let step = incoming.handle(now, data, from, &self.accepted, &hashes)?;
         if data.kind == SyncKind::Ordinary

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crdt_core::{Context, holds};
+use crdt_core::holds;
 use dd_gossip_sync::OutgoingSync;
 use dd_gossip_types::{NodeId, Time};
 
@@ -206,8 +206,7 @@ impl Core {
             Timer::Asked => {
                 process.catch_up.asked = None;
                 // Our context report may have been lost, so send it in full next time.
-                process.comparison.reported = Context::new();
-                process.comparison.unreported.clear();
+                process.forget_reports();
                 let then = now.before(timing.retry);
                 if !process.catch_up.incoming.is_catching_up(then) {
                     process.control.add(ControlFrame::Digest);
