@@ -38,6 +38,7 @@ mod owned;
 mod profiles;
 mod protocol_violations;
 mod push;
+mod queued_pushes;
 mod quorum;
 mod readers;
 mod rebasing;

@@ -215,6 +215,9 @@ impl Core {
         };
         let incoming = &mut process.catch_up.incoming;
         let step = incoming.handle(now, data, from, &self.accepted, &hashes)?;
+        if data.kind == SyncKind::Push {
+            process.catch_up.pushes.record_frame(now, data.number);
+        }
         if data.kind == SyncKind::Ordinary
             && data.number == 0
             && let Some(peer) = self.peers.get_mut(node)

@@ -35,6 +35,8 @@ pub(crate) enum Timer {
     Answer,
     /// The peer's buffered pushes are still waiting for an earlier one.
     BufferedPush,
+    /// We skipped a request because the peer was pushing, but no further push has come.
+    NextPush,
     /// We postponed a request in favour of another peer, which may have sent nothing since.
     Deferred,
     /// We requested missing events, but the peer is not sending any.
@@ -90,6 +92,7 @@ impl Peer {
                     retry,
                 ),
                 (Timer::BufferedPush, incoming.buffered_since(), hold),
+                (Timer::NextPush, catch_up.pushes.waits_since(), hold),
                 (Timer::Deferred, catch_up.deferred_at, hold),
                 (Timer::Asked, catch_up.asked, retry),
                 (Timer::Retry, catch_up.retry_at, Duration::ZERO),
@@ -183,6 +186,10 @@ impl Core {
                 self.counts.sessions_broken += 1;
                 // The peer is up, so this can't fail.
                 let _ = self.restart_sync(now, node);
+            }
+            Timer::NextPush => {
+                process.catch_up.pushes.stop_waiting();
+                process.control.add(ControlFrame::Digest);
             }
             Timer::Deferred => {
                 process.catch_up.deferred_at = None;

@@ -4,6 +4,8 @@ use crdt_core::Context;
 use dd_gossip_sync::IncomingSync;
 use dd_gossip_types::Time;
 
+use crate::core::peer::push_stream::PushStream;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CatchUp {
     /// The first whole context that the peer reported. A starting replica waits for its events.
@@ -26,6 +28,7 @@ pub(crate) struct CatchUp {
     /// When to request that reconciliation again.
     pub(crate) retry_at: Option<Time>,
     pub(crate) incoming: IncomingSync,
+    pub(crate) pushes: PushStream,
     /// Number of events received in syncs and reconciliations, including duplicates.
     pub(crate) brought: u64,
 }

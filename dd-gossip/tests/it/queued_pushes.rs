@@ -1,0 +1,98 @@
+//! Events that are queued on a slow link are not requested again.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use crdt_core::OrSet;
+use dd_gossip::Time;
+
+use crate::support::net::Net;
+use crate::support::{count, craft, insert};
+
+/// Time between two writes of a, in milliseconds.
+const STEP: u64 = 50;
+
+/// A mesh in which a writes steadily, and its frames reach b `delay` milliseconds late.
+struct SlowLink {
+    net: Net,
+    delay: u64,
+    queue: VecDeque<(Time, Bytes)>,
+}
+
+impl SlowLink {
+    fn new(names: &[&str], delay: u64) -> Self {
+        let mut net = Net::mesh(names);
+        net.run_millis(5000);
+        net.pause_link("a", "b");
+        let queue = VecDeque::new();
+        Self { net, delay, queue }
+    }
+
+    fn run_millis(&mut self, millis: u64) {
+        let Self { net, delay, queue } = self;
+        for _ in 0..millis / STEP {
+            count(net, "a", 1);
+            while let Some(frame) = net.poll("a", "b") {
+                queue.push_back((net.now, frame));
+            }
+            net.run_millis(STEP);
+            let now = net.now;
+            let is_due = |at: Time| now.since(at).as_millis() >= u128::from(*delay);
+            while let Some((_, frame)) = queue.pop_front_if(|(at, _)| is_due(*at)) {
+                net.deliver("a", "b", &frame);
+            }
+        }
+    }
+
+    /// Returns the milliseconds after which b has a write of c, which depends on those of a.
+    fn time_a_write_of_c(&mut self, key: &str) -> u64 {
+        insert(&mut self.net, "c", key, "x");
+        let mut waited = 0;
+        while self.net["b"]
+            .view::<OrSet<String>>(key.as_bytes())
+            .is_empty()
+        {
+            assert!(waited < 10_000, "the write never arrived");
+            self.run_millis(STEP);
+            waited += STEP;
+        }
+        waited
+    }
+}
+
+#[test]
+fn anti_entropy_does_not_request_events_that_are_on_their_way() {
+    let mut link = SlowLink::new(&["a", "b"], 300);
+    link.run_millis(30_000);
+    assert_eq!(link.net["b"].counts().events_known, 0);
+    // The last pushes are still repaired if they are lost.
+    link.net.release("a", "b");
+    link.net.converge();
+}
+
+#[test]
+fn a_slow_link_holds_up_other_writers_only_briefly() {
+    let mut link = SlowLink::new(&["a", "b", "c"], 2000);
+    link.run_millis(3000);
+    for round in 0..10 {
+        let waited = link.time_a_write_of_c(&round.to_string());
+        assert!(waited <= 250, "{waited}");
+    }
+}
+
+#[test]
+fn a_skipped_request_is_made_when_the_pushes_end() {
+    let mut net = Net::mesh(&["a", "b"]);
+    net.run_millis(60_000);
+    let frames = net.frames(0, "a", "b");
+    let digest = frames.iter().find(|it| craft::kind(it) == craft::DIGEST);
+    count(&mut net, "a", 1);
+    net.settle();
+    count(&mut net, "a", 1);
+    net.poll("a", "b").expect("a push to lose");
+    net.deliver("a", "b", digest.unwrap());
+    net.run_millis(240);
+    assert_ne!(net["a"].context(), net["b"].context());
+    net.run_millis(20);
+    net.assert_equal();
+}
