@@ -21,6 +21,7 @@ mod primary_outages;
 mod registry;
 mod restarts;
 mod rolling_restart;
+mod saturated_link;
 mod stale_nodes;
 mod web;
 
