@@ -3,16 +3,20 @@
 use dd_gossip::{SendError, Transport, TransportEvent};
 use dd_transport_quic::{Authority, QuicTransport};
 
-use crate::node::{Node, cluster, config, issued, soon};
+use crate::node::{LIMIT, Node, cluster, config, issued, soon};
 use crate::rogue::Rogue;
 
 const FRAMES: u32 = 5000;
 
 async fn pair() -> (Node, Node) {
-    let mut wide = config();
+    // A close discards what it has not sent by its timeout, and a busy machine sends slowly.
+    let mut patient = config();
+    patient.close_timeout = LIMIT;
+    patient.idle_timeout = LIMIT;
+    let mut wide = patient.clone();
     wide.send_queue_frames = FRAMES as usize;
     wide.send_queue_bytes = 16 * 1024 * 1024;
-    let (mut a, mut b) = (Node::dev_with("a", wide), Node::dev("b"));
+    let (mut a, mut b) = (Node::dev_with("a", wide), Node::dev_with("b", patient));
     a.dial("b", b.address());
     a.connected("b").await;
     b.connected("a").await;

@@ -9,7 +9,7 @@ use dd_gossip::{ClusterId, NodeId, SendError, Transport, TransportEvent, Transpo
 use dd_transport_quic::{Authority, Identity, QuicConfig, QuicTransport};
 
 /// Timeout for any single wait, far longer than a passing test needs.
-const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Node {
     pub(crate) transport: QuicTransport,

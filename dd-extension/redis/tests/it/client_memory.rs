@@ -10,7 +10,9 @@ use dd_store::by_bytes::Reclaimable;
 use dd_store::host::{Host, inherit};
 use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;
-use tokio::io::{DuplexStream, copy_bidirectional, duplex};
+use tokio::io::{
+    AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream, copy_bidirectional, duplex,
+};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
@@ -108,9 +110,7 @@ impl Node {
     async fn stalled(&self, commands: &[u8]) -> DuplexStream {
         let (mut near, far) = duplex(KB);
         self.incoming.send(far).await.unwrap();
-        tokio::io::AsyncWriteExt::write_all(&mut near, commands)
-            .await
-            .unwrap();
+        near.write_all(commands).await.unwrap();
         near
     }
 
@@ -483,13 +483,31 @@ async fn the_messages_of_all_nodes_share_a_tenth_of_the_limit() {
     assert_eq!(set(&mut b, "key", 100 * KB), "+OK");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// Publishes a message of `len` bytes every millisecond. Returns the number of messages that `node`
+/// accepted, and its first refusal.
+async fn publish_until_refused(node: &Node, len: usize) -> (usize, String) {
+    let (near, far) = duplex(64 * KB);
+    node.incoming.send(far).await.unwrap();
+    let mut stream = BufReader::new(near);
+    let command = request(&[b"PUBLISH", b"news", &vec![b'x'; len]]);
+    for accepted in 0..5000 {
+        stream.write_all(&command).await.unwrap();
+        let mut reply = String::new();
+        stream.read_line(&mut reply).await.unwrap();
+        if reply != ":0\r\n" {
+            return (accepted, reply);
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+    panic!("no message was refused");
+}
+
+/// The clock is paused, because messages that expire during the test would make room for more.
+#[tokio::test(start_paused = true)]
 async fn the_rate_that_a_refusal_names_fits() {
     for len in [100, 400, 4 * KB] {
         let nodes = Node::cluster(["a", "b"], 2 * MB).await;
-        let mut client = nodes[0].connect();
-        let mut replies = (0..).map(|sent| (sent, publish(&mut client, len)));
-        let (accepted, refusal) = replies.find(|(_, it)| it != ":0").unwrap();
+        let (accepted, refusal) = publish_until_refused(&nodes[0], len).await;
         let number_before = |unit: &str| -> usize {
             let (text, _) = refusal.split_once(unit).unwrap();
             text.rsplit(' ').next().unwrap().parse().unwrap()
