@@ -96,3 +96,23 @@ fn a_skipped_request_is_made_when_the_pushes_end() {
     net.run_millis(20);
     net.assert_equal();
 }
+
+/// The pushes of a never deliver the write of c, but depend on it.
+#[test]
+fn pushes_delay_a_relayed_write_by_at_most_half_a_second() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    net.run_millis(5000);
+    net.disconnect("b", "c");
+    for round in 0..20 {
+        let key = round.to_string();
+        count(&mut net, "a", 1);
+        net.settle();
+        insert(&mut net, "c", &key, "x");
+        for _ in 0..2 {
+            net.run_millis(240);
+            count(&mut net, "a", 1);
+        }
+        net.run_millis(20);
+        assert!(!net["b"].view::<OrSet<String>>(key.as_bytes()).is_empty());
+    }
+}
