@@ -59,7 +59,7 @@ impl Renewal {
         let has_lost_deleter =
             lost.any(|lost| is_member(lost) && (is_minority || !self.upgraded.contains(lost)));
         // A node that is alone has no neighbour who could see a gap, so it waits for the first.
-        // Even if they are a majority, a member that is still missing may bring deletes later.
+        // It renews even after joining a majority, because a missing member may bring deletes.
         let misses_member = core
             .peers
             .other_members()
