@@ -24,6 +24,9 @@ const FAST_LINK: u64 = 20_000_000;
 const BATCH_SIZE: u64 = 50;
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const OVERLOAD_TIME: Duration = Duration::from_secs(6);
+/// Number of writes that must cross the slow link in that time. Their values alone take 45 % of its
+/// capacity, and keys, TTLs and evictions come on top.
+const MIN_ARRIVED_WRITES: u64 = 2700;
 /// The replication lag at which nodes report a problem. The writes that backpressure admits at the
 /// start already take over a second to send.
 const MAX_LAG: Duration = Duration::from_secs(3);
@@ -107,18 +110,16 @@ fn context(world: &World, node: usize) -> Step<Context> {
     Ok(token.map_err(|_| Interrupted::Disconnected)?.into())
 }
 
-/// Returns the total size of the pushes that node 0 has sent.
-fn pushed_bytes(world: &World) -> Step<u64> {
-    let status = store(world, 0)?.status();
-    let status = status.map_err(|_| Interrupted::Disconnected)?;
-    Ok(status.replica.counts.sent.flush.bytes)
+/// Returns how many of the keys that `lag_stays_bounded` sets are on `node`.
+fn arrived_writes(world: &World, node: usize) -> Step<u64> {
+    let view = store(world, node)?.by_bytes().view();
+    Ok(view.values(0).stored_keys(b"load:").count() as u64)
 }
 
 async fn lag_stays_bounded(client: &mut Client) -> Step {
     let world = Rc::clone(&client.history.world);
     world.log("n0 writes faster than its links");
     let end = world.now() + OVERLOAD_TIME;
-    let pushed_before = pushed_bytes(&world)?;
     // The time and the writer's context after each batch.
     let mut batches: Vec<(Duration, Context)> = Vec::new();
     while world.now() < end {
@@ -133,14 +134,15 @@ async fn lag_stays_bounded(client: &mut Client) -> Step {
         }
         sleep(BATCH_INTERVAL).await;
     }
-    // Compare bytes, because the size of a write depends on whether another workload uses TTLs.
-    let capacity = SLOW_LINK * OVERLOAD_TIME.as_secs();
-    let per_link = (pushed_bytes(&world)? - pushed_before) / (world.size as u64 - 1);
-    client.expect(
-        per_link > capacity * 3 / 4,
-        "the link was underused",
-        per_link,
-    );
+    // Writes can also arrive in syncs, and bytes that are sent twice must not count.
+    for peer in 1..world.size {
+        let arrived = arrived_writes(&world, peer)?;
+        client.expect(
+            arrived >= MIN_ARRIVED_WRITES,
+            "the link was underused",
+            (peer, arrived),
+        );
+    }
     Ok(())
 }
 
