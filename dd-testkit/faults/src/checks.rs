@@ -56,6 +56,10 @@ impl Tally {
         excused.needed += u64::from(!holds);
     }
 
+    pub(crate) fn has_needed(&self, excuse: &str) -> bool {
+        self.excused.get(excuse).is_some_and(|it| it.needed > 0)
+    }
+
     fn add(&mut self, other: &Self) {
         self.ran += other.ran;
         for (excuse, other) in &other.excused {

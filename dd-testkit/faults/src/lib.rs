@@ -163,9 +163,6 @@ async fn play(seed: u64, index: usize) -> Report {
         false => run.nemesis.run().await,
     }
     run.finish().await;
-    if first == "overload" {
-        workloads::overload_a_slow_link(&run.world, run.rng).await;
-    }
     run.world.report()
 }
 

@@ -80,10 +80,15 @@ impl Run {
         self.nemesis.converge().await;
         world.compare_replicas();
         world.phase.set(Phase::Checking);
+        let mut names = self.workloads.iter().map(|(name, _)| *name);
+        let first = names.find(|name| *name != full_cache::NAME);
         for (name, task) in self.workloads.drain(..) {
             if let Err(error) = task.await {
                 world.violation(&format!("{name}: the workload panicked"), error);
             }
+        }
+        if first == Some("overload") {
+            workloads::overload_a_slow_link(world, self.rng.clone()).await;
         }
     }
 }

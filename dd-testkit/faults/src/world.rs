@@ -615,6 +615,11 @@ impl World {
         }
     }
 
+    pub(crate) fn has_needed(&self, excuse: &str) -> bool {
+        let checks = &self.report.borrow().checks;
+        checks.values().any(|tally| tally.has_needed(excuse))
+    }
+
     /// Makes a check that belongs to no workload.
     pub(crate) fn expect(&self, holds: bool, failure: &'static str, example: impl Debug) {
         self.expect_unless(None, holds, failure, example);

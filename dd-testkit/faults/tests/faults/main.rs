@@ -13,6 +13,7 @@ mod leadership;
 mod memory;
 mod mode_changes;
 mod operators;
+mod past_seeds;
 mod pods;
 mod primary;
 mod primary_fences;

@@ -1,0 +1,61 @@
+//! The faults of seeds that once failed, as scripts, so that a change of the mix does not lose them.
+
+use std::time::Duration;
+
+use dd_fault_test::Scenario;
+use tokio::time::sleep;
+
+use crate::primary::with_primary;
+use crate::primary_outages::with_fsync;
+
+/// Seed 9120064. Node 0 deletes the keys of node 1, and is cut off before it can tell anyone.
+#[test]
+fn a_live_service_stays_listed_when_a_wiped_node_changes_sides() {
+    for seconds in [6, 7, 8] {
+        with_fsync(3).run(async |cluster| {
+            cluster.start_workload("presence");
+            cluster.wait(2).await;
+            cluster.isolate(&[1]);
+            cluster.wait(seconds).await;
+            cluster.wipe(2);
+            cluster.isolate(&[0]);
+            cluster.start(2);
+            cluster.wait(30).await;
+        });
+    }
+}
+
+/// Seed 7100107. The evictions of each node depend on writes that are queued on the slow links.
+#[test]
+fn an_overloaded_link_carries_writes_beside_a_full_cache_and_old_names() {
+    Scenario::new(3)
+        .with_cache()
+        .run_unstarted(async |cluster| {
+            cluster.add_old_names(3000);
+            (0..3).for_each(|node| cluster.start(node));
+            cluster.settle().await;
+            cluster.fill_cache().await;
+            cluster.start_workload("overload");
+            cluster.start_workload("primary");
+            cluster.wait(5).await;
+        });
+}
+
+/// Seed 8310165. The handover also closes the connections of nodes whose own links work.
+#[test]
+fn a_handover_for_a_broken_link_may_interrupt_any_client() {
+    let interrupts_a_call = |seconds| {
+        let mut interrupted = false;
+        with_primary(Scenario::new(3), async |cluster| {
+            cluster.start_workload("primary");
+            cluster.wait(seconds).await;
+            cluster.cut(0, 1);
+            // Unlike `wait`, this keeps the clients busy.
+            sleep(Duration::from_secs(16)).await;
+            assert_eq!(cluster.primary_of(0), Some((2, 2)));
+            interrupted = cluster.has_needed("the primary has handed over for a broken link");
+        });
+        interrupted
+    };
+    assert!((1..30).any(interrupts_a_call));
+}
