@@ -216,13 +216,15 @@ impl Client {
         });
         history.world.count("writes", 1);
 
-        let event = history.world.latest_event(self.node);
+        // If the write changed nothing, the latest event belongs to an earlier one.
+        let event = history
+            .world
+            .latest_event(self.node)
+            .filter(|it| Some(*it) != previous);
         self.acknowledged.extend(event.map(|event| (index, event)));
 
         if self.rng.chance(20) {
-            // If the write changed nothing, `WAIT` counts the nodes that confirmed an earlier one.
-            let new_event = event.filter(|_| event != previous);
-            let is_replicated = self.replicate(new_event).await?;
+            let is_replicated = self.replicate(event).await?;
             update(&|write| write.is_replicated = is_replicated);
         } else if self.rng.chance(2) {
             let is_saved = self.save(SAVE_COMMANDS[index % 2]).await?;
@@ -286,10 +288,11 @@ impl Client {
     /// workloads check their effects, and allow the same losses.
     pub(crate) fn check_acknowledged(&self) {
         let (world, writes) = (self.world(), self.history.writes.borrow());
+        world.update_ledger();
         for (index, event) in &self.acknowledged {
             let write = &writes[*index];
             let excuse = self.history.risk(write);
-            world.expect_unless(excuse, world.has_event(0, *event), WRITE_LOST, write);
+            world.expect_unless(excuse, world.has_survived(*event), WRITE_LOST, write);
         }
     }
 

@@ -15,7 +15,7 @@
 //! | `workloads` | what clients do and check; **add one for every new feature** |
 //! | `client`, `resp` | a Redis client that records its writes |
 //! | `waits` | the reasons for which a command may wait |
-//! | `history` | which acknowledged writes must have survived |
+//! | `history`, `ledger` | which acknowledged writes must have survived, and which have |
 //! | `monitor`, `startup` | the checks that apply to every workload |
 //! | `health` | which nodes are undisturbed, and which are connected |
 //! | `checks`, `ceilings` | how often each check ran or was excused |
@@ -32,6 +32,7 @@ mod forwarding;
 mod health;
 mod history;
 mod host;
+mod ledger;
 mod monitor;
 mod nemesis;
 mod network;

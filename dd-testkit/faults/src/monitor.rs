@@ -31,6 +31,7 @@ pub(crate) async fn run(world: Rc<World>) {
     let mut in_flight = VecDeque::<(Duration, usize, Dot)>::new();
     while world.phase.get() != Phase::Checking {
         let now = world.now();
+        world.update_ledger();
         while let Some((at, from, event)) =
             in_flight.pop_front_if(|(at, ..)| *at + DELIVERY_TIME <= now)
         {

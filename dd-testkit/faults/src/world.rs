@@ -25,6 +25,7 @@ use crate::forwarding::dialer;
 use crate::health::Trouble;
 use crate::history::Loss;
 use crate::host::new_host;
+use crate::ledger::Ledger;
 use crate::network::Network;
 use crate::process::Process;
 use crate::strays::Launch;
@@ -214,6 +215,7 @@ pub(crate) struct World {
     pub(crate) bursts: RefCell<Vec<usize>>,
     /// Crashes that may have lost acknowledged writes.
     pub(crate) losses: RefCell<Vec<Loss>>,
+    pub(crate) ledger: RefCell<Ledger>,
     /// Each time at which all nodes were seen to be ready and to have converged.
     pub(crate) converged_at: RefCell<Vec<Duration>>,
     /// The events that all nodes had at the last of these times.
@@ -282,6 +284,7 @@ impl World {
             outage: Cell::new(None),
             bursts: RefCell::default(),
             losses: RefCell::default(),
+            ledger: RefCell::default(),
             converged_at: RefCell::default(),
             has_lost_backlog: Cell::new(false),
             converged: RefCell::default(),
@@ -388,6 +391,7 @@ impl World {
             if let Err(error) = boot.await {
                 world.violation("a node failed to start", format!("n{node}: {error}"));
             }
+            world.update_ledger();
             if world.has_primary_port(node) && world.stray(node).is_none() {
                 process.open_primary_port();
             }
@@ -445,6 +449,7 @@ impl World {
     /// Ends the process of `node` at once, and loses whatever its disk has not synced.
     pub(crate) fn kill(&self, node: usize) {
         self.check_resets(node);
+        self.update_ledger();
         let machine = &self.machines[node];
         let Some(process) = machine.process.take().or(machine.stray.take()) else {
             return;

@@ -7,6 +7,7 @@ mod cleared_registers;
 mod copies;
 mod deadlines;
 mod garbage;
+mod harness;
 mod jobs;
 mod kept_values;
 mod leadership;
