@@ -67,6 +67,8 @@ pub use crate::world::OldProcess;
 const FULL_CACHE_PERCENT: usize = 25;
 /// Share of the seeds in which an operator makes mistakes.
 const MISTAKES_PERCENT: usize = 40;
+/// Share of the seeds in which a partition moves.
+const MOVING_PERCENT: usize = 25;
 /// Share of the seeds in which the cluster has had [`OLD_NAMES`] other node names.
 const OLD_NAMES_PERCENT: usize = 6;
 /// More names than fit in one frame.
@@ -162,6 +164,9 @@ async fn play(seed: u64, index: usize) -> Report {
     match Rng::new(seed.rotate_left(8)).chance(MISTAKES_PERCENT) {
         true => run.nemesis.run_with_mistakes().await,
         false => run.nemesis.run().await,
+    }
+    if run.rng.chance(MOVING_PERCENT) {
+        run.nemesis.move_a_partition().await;
     }
     run.finish().await;
     run.world.report()

@@ -2,6 +2,7 @@
 
 pub(crate) mod copies;
 mod mistakes;
+mod moving;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -156,6 +157,7 @@ pub(crate) fn fault_names() -> impl Iterator<Item = String> {
         .chain(process)
         .chain(outages)
         .chain(mistakes::names())
+        .chain([moving::NAME.to_owned()])
 }
 
 pub(crate) struct Nemesis {

@@ -21,6 +21,7 @@ mod overload;
 mod payload;
 mod presence;
 mod primary;
+mod primary_history;
 mod pub_sub;
 mod queue;
 mod quorum;
@@ -68,6 +69,8 @@ const DRIVER_CHECKS: &[&str] = &["a command failed", "a final check did not fini
 
 /// Name of the workload that runs alone.
 pub(crate) const MEMORY_CEILING: &str = "memory ceiling";
+/// Name of the workload that records all calls to the primary port.
+pub(crate) const PRIMARY_HISTORY: &str = "primary history";
 
 type Start = fn(Setup) -> Pin<Box<dyn Future<Output = ()>>>;
 
@@ -144,6 +147,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     ("tracking", |setup| start(tracking::Tracking, setup)),
     ("leadership", |setup| {
         start(leadership::Leadership::default(), setup)
+    }),
+    (PRIMARY_HISTORY, |setup| {
+        start(primary_history::PrimaryHistory::open(&setup.world), setup)
     }),
 ];
 

@@ -140,6 +140,7 @@ fn promises_hold_under_faults() {
             "messages received",
             "presence changes",
             "primary replies",
+            "recorded primary calls",
             "throttle grants",
             "tickets sold",
         ] {
