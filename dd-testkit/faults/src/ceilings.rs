@@ -15,6 +15,7 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         "the link delays frames for too long" => 8.0,
         "a node is receiving a third node's backlog" => 6.0,
         "the link is busy" => 4.0,
+        "a disk that has to confirm is sick" => 6.0,
         "the node is starting" => 9.0,
         "a peer is behind, which slows writers" => 18.0,
         "the command is WAIT" => 12.0,

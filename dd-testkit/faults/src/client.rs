@@ -14,15 +14,13 @@ use crate::health::DELIVERY_TIME;
 use crate::history::{History, Write};
 use crate::process::Process;
 use crate::resp::{Connection, Value};
-use crate::waits::{NOT_PROMPT, OVERDUE, Request, TIME_PER_COMMAND};
+use crate::waits::{NOT_PROMPT, OVERDUE, Request, SAVE_COMMANDS, TIME_PER_COMMAND};
 use crate::world::World;
 
 /// Time after which a client gives up on a command and closes its connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of latest writes from which [`Client::recent`] picks.
 const RECENT_WRITES: usize = 100;
-/// The commands that wait until all writes are on the node's disk.
-const SAVE_COMMANDS: [&str; 2] = ["SAVE", "WAITAOF 1 0 0"];
 
 /// The code of the error with which a node turns clients away while it starts or stops.
 pub(crate) const LOADING: &str = "LOADING";

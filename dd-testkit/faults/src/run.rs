@@ -9,8 +9,9 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::sleep;
 
 use crate::nemesis::{Nemesis, copies};
+use crate::settings::Settings;
 use crate::workloads::{self, Setup, WORKLOADS, full_cache};
-use crate::world::{CLUSTER, Phase, Settings, World};
+use crate::world::{CLUSTER, Phase, World};
 use crate::{client, monitor, startup, strays};
 
 /// Time for the last short TTLs to run out before the final checks.
@@ -69,6 +70,10 @@ impl Run {
         let (_, start) = found.expect("there is a workload of that name");
         let setup = Setup::announce(name, &self.world, &mut self.rng, writes_bursts);
         self.workloads.push((name, spawn_local(start(setup))));
+    }
+
+    pub(crate) fn has_workload(&self, name: &str) -> bool {
+        self.workloads.iter().any(|(started, _)| *started == name)
     }
 
     /// Stops the clients, waits for the cluster to converge, and makes the final checks.

@@ -26,6 +26,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(750);
 pub(crate) const MEASURE_TIME: Duration = Duration::from_millis(20);
 /// Time after which a write to an expired key stops waiting for a majority.
 pub(crate) const MAX_HORIZON_WAIT: Duration = Duration::from_secs(2);
+/// The commands that wait until all writes are on the node's disk.
+pub(crate) const SAVE_COMMANDS: [&str; 2] = ["SAVE", "WAITAOF 1 0 0"];
 
 pub(crate) const NOT_PROMPT: &str = "a command waited without a reason";
 pub(crate) const OVERDUE: &str = "a command waited longer than its reasons allow";
@@ -36,6 +38,7 @@ type Reason = fn(&World, &Request<'_>) -> Option<Duration>;
 /// The reasons that the manual gives for a command to wait, as far as the workloads meet them.
 const REASONS: &[(Excuse, Reason)] = &[
     ("the command is WAIT", timeout_of_wait),
+    ("the command waits for an fsync", fsync),
     ("the rate limiter may have to lease units", lease),
     ("a peer is behind, which slows writers", backpressure),
     ("the command writes to an expired key", expired_key),
@@ -112,6 +115,13 @@ impl<'a> Request<'a> {
 fn timeout_of_wait(_: &World, request: &Request<'_>) -> Option<Duration> {
     let (_, millis) = request.commands.strip_prefix("WAIT ")?.split_once(' ')?;
     millis.parse().ok().map(Duration::from_millis)
+}
+
+fn fsync(world: &World, request: &Request<'_>) -> Option<Duration> {
+    // A commit that has already begun may lack the latest writes.
+    SAVE_COMMANDS
+        .contains(&request.commands)
+        .then(|| 2 * world.fsync_time)
 }
 
 fn lease(world: &World, request: &Request<'_>) -> Option<Duration> {

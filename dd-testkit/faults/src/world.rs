@@ -16,6 +16,7 @@ use dd_store::types::Context;
 use dd_store::{Durability, MaxMemory, NodeId, SimulatedNode, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};
 use tempfile::TempDir;
+use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
@@ -28,21 +29,13 @@ use crate::host::new_host;
 use crate::ledger::Ledger;
 use crate::network::Network;
 use crate::process::Process;
+use crate::settings::{MEMORY_CEILING, Settings};
 use crate::strays::Launch;
 
 /// Number of extra nodes that can join the cluster during a fault.
 const SPARE_NODES: usize = 2;
-/// The memory limit of each node, in bytes. The data never reaches it. It is set so that the nodes
-/// also have a ceiling on resident memory.
-const MEMORY_LIMIT: u64 = 1_000_000_000;
-/// The ceiling on each node's resident memory, in bytes.
-const MEMORY_CEILING: u64 = 2 * MEMORY_LIMIT;
 /// Percentage of the ceiling from which changes wait for snapshots.
 const SHORT_OF_MEMORY_PERCENT: u64 = 80;
-/// The default push interval of `dd-node`, which is longer than the library's.
-const NODE_PUSH_INTERVAL: Duration = Duration::from_millis(5);
-/// Share of the seeds that use [`NODE_PUSH_INTERVAL`].
-const NODE_TIMING_PERCENT: usize = 50;
 /// Maximum number of membership datagrams per second, averaged over a run. A healthy cluster sends
 /// two per node and probe.
 const MAX_DATAGRAM_RATE: u64 = 60;
@@ -65,72 +58,6 @@ pub(crate) enum Phase {
     Settling,
     /// Workloads check the final state.
     Checking,
-}
-
-/// The settings of a run in which the data reaches the memory limit.
-#[derive(Clone, Copy)]
-pub(crate) struct SmallMemory {
-    /// The limit in bytes.
-    pub(crate) limit: u64,
-    /// The prefixes to evict from.
-    pub(crate) evict: &'static [&'static str],
-    /// The caches, whose keys need no TTL to be evicted.
-    pub(crate) cache: &'static [(u8, &'static str)],
-}
-
-/// The cluster of one run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Settings {
-    pub(crate) size: usize,
-    pub(crate) bytes_per_sec: u64,
-    pub(crate) config: StoreConfig,
-    pub(crate) membership: SwimTiming,
-    pub(crate) removal_grace: Duration,
-    pub(crate) has_directories: bool,
-    pub(crate) has_certificates: bool,
-}
-
-impl Settings {
-    pub(crate) fn new(size: usize, bytes_per_sec: u64) -> Self {
-        let mut settings = Self {
-            size,
-            bytes_per_sec,
-            config: StoreConfig::default(),
-            membership: SwimTiming::default(),
-            removal_grace: Duration::MAX,
-            has_directories: true,
-            has_certificates: true,
-        };
-        settings.set_memory_limit(MEMORY_LIMIT);
-        settings
-    }
-
-    pub(crate) fn random(seed: u64, small_memory: Option<SmallMemory>, rng: &mut Rng) -> Self {
-        let size = if rng.chance(75) { 3 } else { 5 };
-        let mut settings = Self::new(size, [200_000, 1_000_000, 20_000_000][rng.below(3)]);
-        if let Some(memory) = small_memory {
-            // An empty node has to load a full store within seconds.
-            settings.bytes_per_sec = settings.bytes_per_sec.max(memory.limit / 6);
-            settings.set_memory_limit(memory.limit);
-            settings.config.evict = memory.evict;
-            settings.config.cache = memory.cache;
-        }
-        if rng.chance(15) {
-            settings.config.durability = Durability::Acknowledged;
-        }
-        if Rng::new(seed.rotate_left(32)).chance(NODE_TIMING_PERCENT) {
-            settings.config.timing.flush = NODE_PUSH_INTERVAL;
-        }
-        settings
-    }
-
-    pub(crate) fn set_memory_limit(&mut self, bytes: u64) {
-        self.config.max_memory = Some(max_memory(bytes));
-    }
-}
-
-pub(crate) fn max_memory(limit: u64) -> MaxMemory {
-    MaxMemory::new(limit).with_ceiling(MEMORY_CEILING)
 }
 
 /// A node that is never the subject of an [`Outage`].
@@ -207,6 +134,7 @@ pub(crate) struct World {
     pub(crate) config: StoreConfig,
     membership: SwimTiming,
     removal_grace: Duration,
+    pub(crate) fsync_time: Duration,
     has_directories: bool,
     has_certificates: bool,
     pub(crate) phase: Cell<Phase>,
@@ -223,6 +151,10 @@ pub(crate) struct World {
     /// Whether a process has ended while it may have been sending a long sync.
     pub(crate) has_lost_backlog: Cell<bool>,
     pub(crate) lull: Cell<Lull>,
+    /// Signals that a client is sending a write to the primary port.
+    pub(crate) write_sent: Notify,
+    /// Signals the first reply of the primary port that acknowledges or shows a write.
+    pub(crate) write_revealed: Notify,
     /// Whether the nodes elect a primary.
     has_primary_ports: Cell<bool>,
     epoch: Instant,
@@ -245,6 +177,7 @@ impl World {
             config,
             membership,
             removal_grace,
+            fsync_time,
             has_directories,
             has_certificates,
         } = settings;
@@ -277,6 +210,7 @@ impl World {
             config,
             membership,
             removal_grace,
+            fsync_time,
             has_directories,
             // One seed in four stands for a cluster with a custom transport.
             has_certificates: has_certificates && seed % 4 != 3,
@@ -289,6 +223,8 @@ impl World {
             has_lost_backlog: Cell::new(false),
             converged: RefCell::default(),
             lull: Cell::default(),
+            write_sent: Notify::new(),
+            write_revealed: Notify::new(),
             has_primary_ports: Cell::new(false),
             epoch: Instant::now(),
             rng: RefCell::new(Rng::new(rng.next_u64())),
@@ -301,7 +237,9 @@ impl World {
         });
         world.declare(CLUSTER, CHECKS);
         let durability = config.durability;
-        world.log(format!("{size} nodes, {bytes_per_sec} B/s, {durability:?}"));
+        world.log(format!(
+            "{size} nodes, {bytes_per_sec} B/s, {durability:?}, fsync {fsync_time:?}"
+        ));
         spawn_local((*world.network).clone().maintain_connections());
         world
     }
@@ -348,6 +286,7 @@ impl World {
         let seed = self.rng.borrow_mut().next_u64();
         let host = new_host(self.now(), seed, machine.disk.clone());
         host.set_clock_offset(clock_offset);
+        host.set_commit_time(self.pick_fsync_time());
         if clock_offset > 0 {
             machine.has_future_incarnation.set(true);
         }
@@ -446,6 +385,12 @@ impl World {
         Some((primary, term))
     }
 
+    /// Returns the primary with the highest term that any node knows, and that term.
+    pub(crate) fn primary(&self) -> Option<(usize, u64)> {
+        let known = (0..self.size).filter_map(|node| self.primary_of(node));
+        known.max_by_key(|(_, term)| *term)
+    }
+
     /// Ends the process of `node` at once, and loses whatever its disk has not synced.
     pub(crate) fn kill(&self, node: usize) {
         self.check_resets(node);
@@ -477,6 +422,14 @@ impl World {
         fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
     }
 
+    /// Picks the time that the fsyncs of a healthy disk take.
+    fn pick_fsync_time(&self) -> Duration {
+        match self.fsync_time.as_millis() as usize {
+            0 => Duration::ZERO,
+            max => Duration::from_millis(self.rng.borrow_mut().range(max.div_ceil(2), max) as u64),
+        }
+    }
+
     /// Ends all faults of the disk of `node`.
     pub(crate) fn repair_disk(&self, node: usize) {
         let machine = &self.machines[node];
@@ -484,7 +437,7 @@ impl World {
         machine.disk.set_room(None);
         machine.disk_trouble.update(|of| of.ended(self.now()));
         if let Some(process) = self.process(node) {
-            process.host.set_commit_time(Duration::ZERO);
+            process.host.set_commit_time(self.pick_fsync_time());
         }
     }
 

@@ -1,5 +1,6 @@
 //! Injects faults in episodes. After each episode the cluster must converge.
 
+mod aimed;
 pub(crate) mod copies;
 mod mistakes;
 mod moving;
@@ -17,6 +18,8 @@ use crate::checks::Excuse;
 use crate::health::{DELIVERY_TIME, Trouble};
 use crate::history::Loss;
 use crate::world::{Lull, OUTAGE_SURVIVOR, Outage, World};
+
+pub use aimed::AimedFault;
 
 /// A run injects faults for at least this long.
 const MIN_DURATION: Duration = Duration::from_secs(60);
@@ -157,6 +160,7 @@ pub(crate) fn fault_names() -> impl Iterator<Item = String> {
         .chain(process)
         .chain(outages)
         .chain(mistakes::names())
+        .chain(AimedFault::ALL.map(|fault| format!("fault Aimed {fault:?}")))
         .chain([moving::NAME.to_owned()])
 }
 

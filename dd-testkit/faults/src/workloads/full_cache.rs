@@ -8,8 +8,8 @@ use super::memory_ceiling::is_refused;
 use super::payload::payload;
 use super::{Setup, Workload, start};
 use crate::client::{Client, Step};
+use crate::settings::SmallMemory;
 use crate::waits::MEASURE_TIME;
-use crate::world::SmallMemory;
 
 pub(crate) const NAME: &str = "full cache";
 /// The limit leaves room for the data of any two workloads.

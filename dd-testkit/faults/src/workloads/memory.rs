@@ -13,7 +13,8 @@ use super::handles::{Watched, interruption};
 use super::{SESSION_TTL_SECS, Workload};
 use crate::client::{Client, Interrupted, Step};
 use crate::history::items;
-use crate::world::{OUTAGE_SURVIVOR, Outage, SmallMemory};
+use crate::settings::SmallMemory;
+use crate::world::{OUTAGE_SURVIVOR, Outage};
 
 const CACHE_LIMIT: u64 = 1_000_000;
 const SMALL_LIMIT: u64 = 200_000;

@@ -144,6 +144,7 @@ impl PrimaryHistory {
             Operation::ReadSet => format!("SMEMBERS seen:{key}"),
             Operation::ReadString => format!("GET latest:{key}"),
             Operation::Write(value) => {
+                world.write_sent.notify_waiters();
                 self.keys
                     .borrow_mut()
                     .entry(key)
@@ -189,6 +190,10 @@ impl PrimaryHistory {
         client.world().count("recorded primary calls", 1);
         if let Operation::Write(_) = call.operation {
             self.acknowledged_writes.update(|it| it + 1);
+        }
+        let is_known = |value| history.calls.iter().any(|it| it.shows(value));
+        if !call.values().all(is_known) {
+            client.world().write_revealed.notify_waiters();
         }
         history.calls.push(call);
     }

@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
 
 /// The seeds that run by default besides the first of each workload.
-const EXTRA_SEEDS: [(u64, &str); 7] = [
+const EXTRA_SEEDS: [(u64, &str); 9] = [
     // The kinds of outages that the first seeds miss, and the merge of two full caches.
     (101, "full store"),
     (102, "eviction"),
@@ -48,6 +48,9 @@ const EXTRA_SEEDS: [(u64, &str); 7] = [
     (944_383, "pub/sub"),
     // A clock jumps while clients cache keys with a TTL.
     (4_200_009, "tracking"),
+    // Roles and the port itself in the recommended setup.
+    (44, "leadership"),
+    (49, "primary"),
 ];
 
 /// Returns the seeds to run, each with its first workload unless the seed picks that.
@@ -150,6 +153,7 @@ fn promises_hold_under_faults() {
         assert!(campaign.count("leader tasks failed") > 0);
         assert!(campaign.count("wiped nodes reconciled") > 0);
         assert!(campaign.count("runs with old names") > 0);
+        assert!(campaign.count("runs with the recommended setup") * 5 >= seeds().len() as u64);
     }
 }
 
