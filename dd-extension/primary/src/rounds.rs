@@ -129,7 +129,11 @@ impl Tenure {
         let check = || fences.checked(fences.checks.request());
         let witnessed = async {
             match fence.delivered.as_ref().filter(|it| it.has_witnesses()) {
-                Some(delivered) if check().await.is_ok() && delivered.witnessed().await.is_ok() => {
+                Some(delivered)
+                    if check().await.is_ok()
+                        && (!holds!("witness-confirms-the-writes")
+                            || delivered.witnessed().await.is_ok()) =>
+                {
                     self.verify().await
                 }
                 _ => pending().await,

@@ -18,6 +18,7 @@ mod past_seeds;
 mod pods;
 mod primary;
 mod primary_fences;
+mod primary_history;
 mod primary_links;
 mod primary_outages;
 mod registry;

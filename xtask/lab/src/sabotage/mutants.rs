@@ -382,6 +382,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("witness-has-received-the-writes", "a read only precedes a confirmation if a quorum already has the writes", Test("dd-gossip", "only_a_peer_that_already_had_the_writes_is_a_witness")),
     rule("witness-is-the-same-process", "a witness must confirm the writes before it restarts", Test("dd-gossip", "the_next_process_of_a_witness_is_none")),
     rule("witness-needs-a-quorum-of-two", "a larger quorum confirms the writes before it reads", Test("dd-gossip", "a_quorum_of_three_has_no_witnesses")),
+    rule("witness-confirms-the-writes", "a fence does not pass while its witness has the writes only in memory", Test("dd-testkit/faults", "no_reply_is_taken_back_by_a_fault_that_strikes_at_once")),
+    rule("reads-wait-for-their-keys", "a crash does not take back what an early reply has shown", Test("dd-testkit/faults", "no_reply_is_taken_back_by_a_fault_that_strikes_at_once")),
     rule("reads-wait-for-their-keys", "a read replies early only if a fence has covered its keys", Test("dd-testkit/faults", "no_read_shows_a_change_before_a_majority_has_stored_it")),
     rule("stalled-fence-stops-writes", "the primary admits no writes while a fence is stalled", Test("dd-testkit/faults", "stalled_disks_stop_writes_but_not_the_reads_of_other_keys")),
     rule("batch-of-writes-is-bounded", "a connection runs at most 16 kB of writes between two fences", Test("dd-testkit/faults", "a_pipeline_that_is_read_ahead_leaves_only_one_batch_of_late_writes")),
