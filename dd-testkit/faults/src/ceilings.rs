@@ -23,6 +23,7 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         // These come from a few seeds only.
         "the primary may be failing over" => 90.0,
         "the primary may have been out of reach" => 90.0,
+        "the documented failover time has not passed" => 18.0,
         "the role may be failing over" => 25.0,
         "a majority lost its memory" => 10.0,
         "a node with a lease may be out of reach" => 50.0,

@@ -139,7 +139,9 @@ impl fmt::Display for Campaign {
         }
         writeln!(f, "\n{:<72} {:>10}", "check, and its excuses", "times")?;
         for (check, tally) in &self.checks {
-            writeln!(f, "{check:<72} {:>10}", tally.ran)?;
+            let all = tally.opportunities();
+            let excused = 100.0 * (all - tally.ran) as f64 / all.max(1) as f64;
+            writeln!(f, "{check:<72} {:>10} {excused:6.2} % excused", tally.ran)?;
             for (excuse, Excused { times, needed }) in &tally.excused {
                 let share = 100.0 * *times as f64 / tally.opportunities() as f64;
                 write!(f, "    excused: {excuse:<59} {times:>10} {share:6.2} %")?;

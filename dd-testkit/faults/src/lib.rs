@@ -18,6 +18,7 @@
 //! | `waits` | the reasons for which a command may wait |
 //! | `history`, `ledger` | which acknowledged writes must have survived, and which have |
 //! | `monitor`, `startup` | the checks that apply to every workload |
+//! | `service` | what a healthy majority must provide during a lasting fault |
 //! | `health` | which nodes are undisturbed, and which are connected |
 //! | `checks`, `ceilings` | how often each check ran or was excused |
 //! | `nemesis` | picks and injects the faults, and operators' mistakes |
@@ -42,6 +43,7 @@ mod process;
 mod resp;
 mod run;
 mod scenario;
+mod service;
 mod settings;
 mod startup;
 mod strays;
@@ -58,7 +60,7 @@ use crate::workloads::WORKLOADS;
 
 pub use crate::checks::{Campaign, Check, Tally};
 pub use crate::directory::DirectoryCopy;
-pub use crate::nemesis::AimedFault;
+pub use crate::nemesis::{AimedFault, LastingFault, Victim};
 pub use crate::resp::{Connection, Value};
 pub use crate::scenario::{Scenario, Script};
 pub use crate::strays::Launch;

@@ -91,6 +91,9 @@ pub(crate) async fn play(seed: u64, first: &'static str) -> Report {
     if has_failover || run.rng.chance(MOVING_PERCENT) {
         run.nemesis.move_a_partition().await;
     }
+    if has_failover {
+        run.nemesis.keep_any_fault().await;
+    }
     run.finish().await;
     run.world.report()
 }

@@ -2,6 +2,7 @@
 
 mod aimed;
 pub(crate) mod copies;
+mod lasting;
 mod mistakes;
 mod moving;
 
@@ -20,6 +21,7 @@ use crate::history::Loss;
 use crate::world::{Lull, OUTAGE_SURVIVOR, Outage, World};
 
 pub use aimed::AimedFault;
+pub use lasting::{LastingFault, Victim};
 
 /// A run injects faults for at least this long.
 const MIN_DURATION: Duration = Duration::from_secs(60);
@@ -161,7 +163,7 @@ pub(crate) fn fault_names() -> impl Iterator<Item = String> {
         .chain(outages)
         .chain(mistakes::names())
         .chain(AimedFault::ALL.map(|fault| format!("fault Aimed {fault:?}")))
-        .chain([moving::NAME.to_owned()])
+        .chain([moving::NAME, lasting::NAME].map(str::to_owned))
 }
 
 pub(crate) struct Nemesis {

@@ -10,6 +10,7 @@ mod garbage;
 mod harness;
 mod jobs;
 mod kept_values;
+mod lasting_faults;
 mod leadership;
 mod memory;
 mod mode_changes;

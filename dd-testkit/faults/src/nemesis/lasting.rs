@@ -1,0 +1,191 @@
+//! Keeps a single fault in place on a calm cluster, while the majority must give
+//! [service](crate::service).
+//!
+//! The times are those of `docs/primary.md`, `docs/leadership.md` and `docs/registry.md`.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::{Nemesis, ProcessFault};
+use crate::service::{Demand, Service};
+
+/// The name under which a report counts these episodes.
+pub(super) const NAME: &str = "fault Lasting";
+
+/// Time before the fault, in which the elections after earlier faults end.
+const CALM_TIME: Duration = Duration::from_secs(12);
+const FAULT_TIME: Duration = Duration::from_secs(30);
+/// Time in which another node takes over from a silent primary or leader.
+const TAKEOVER_TIME: Duration = Duration::from_secs(9);
+/// Time in which a silent node leaves the registry.
+const UNLISTING_TIME: Duration = Duration::from_secs(11);
+/// Both of those for a node that stops. It serves its clients for a second first.
+const STOP_TIME: Duration = Duration::from_millis(2500);
+/// Time after which the connections of a node that hears nothing close. Only then is it silent.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// When the primary hands over because one of its links is broken.
+const LINK_HANDOVER: Range<Duration> = Duration::from_secs(12)..Duration::from_secs(15);
+
+/// A fault of one node that leaves a healthy majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastingFault {
+    /// The node shuts down gracefully.
+    Stop,
+    /// The node is killed.
+    Crash,
+    /// The node is suspended.
+    Pause,
+    /// The node is cut off.
+    Partition,
+    /// The packets from the node are lost.
+    Mute,
+    /// The packets to the node are lost.
+    Deaf,
+    /// The node loses its link to one other node.
+    BrokenLink,
+    /// Each commit takes seconds.
+    SlowDisk,
+    /// No commit ends.
+    HungDisk,
+    /// Each commit fails.
+    FullDisk,
+}
+
+impl LastingFault {
+    /// All lasting faults.
+    pub const ALL: [Self; 10] = [
+        Self::Stop,
+        Self::Crash,
+        Self::Pause,
+        Self::Partition,
+        Self::Mute,
+        Self::Deaf,
+        Self::BrokenLink,
+        Self::SlowDisk,
+        Self::HungDisk,
+        Self::FullDisk,
+    ];
+
+    /// Returns the times in which the node is replaced and leaves the registry, unless it keeps
+    /// working.
+    fn failover_times(self) -> Option<(Duration, Duration)> {
+        match self {
+            Self::Stop => Some((STOP_TIME, STOP_TIME)),
+            Self::Crash | Self::Pause | Self::Partition | Self::Mute => {
+                Some((TAKEOVER_TIME, UNLISTING_TIME))
+            }
+            Self::Deaf => Some((TAKEOVER_TIME, IDLE_TIMEOUT + UNLISTING_TIME)),
+            Self::BrokenLink | Self::SlowDisk | Self::HungDisk | Self::FullDisk => None,
+        }
+    }
+}
+
+/// The node that suffers a [`LastingFault`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Victim {
+    /// The primary.
+    Primary,
+    /// The leader of the role.
+    Leader,
+    /// A node that is neither.
+    Follower,
+}
+
+impl Victim {
+    /// All victims.
+    pub const ALL: [Self; 3] = [Self::Primary, Self::Leader, Self::Follower];
+}
+
+impl Nemesis {
+    pub(crate) async fn keep_any_fault(&mut self) {
+        let fault = LastingFault::ALL[self.rng.below(LastingFault::ALL.len())];
+        let victim = Victim::ALL[self.rng.below(Victim::ALL.len())];
+        self.keep_fault(fault, victim).await;
+    }
+
+    /// Keeps `fault` in place, checks the service meanwhile, and lets the cluster recover.
+    pub(crate) async fn keep_fault(&mut self, fault: LastingFault, victim: Victim) {
+        let world = Rc::clone(&self.world);
+        let service = Service::start(&world, CALM_TIME + FAULT_TIME);
+        self.hold(CALM_TIME).await;
+        let elected = (world.primary(), service.leader());
+        let (Some((primary, term)), Some(leader)) = elected else {
+            return world.violation(
+                "a calm cluster lacks a primary or a leader",
+                format_args!("{elected:?}"),
+            );
+        };
+        let mut others: Vec<usize> = (0..world.size).collect();
+        self.rng.shuffle(&mut others);
+        let position = others.iter().position(|node| match victim {
+            Victim::Primary => *node == primary,
+            Victim::Leader => *node == leader,
+            Victim::Follower => *node != primary && *node != leader,
+        });
+        let node = others.remove(position.expect("there are three or more members"));
+        if fault == LastingFault::BrokenLink {
+            others.truncate(1);
+        }
+        world.count(NAME, 1);
+        world.log(format!(
+            "lasting {fault:?}: n{node} and {others:?}, primary n{primary}, leader n{leader}"
+        ));
+
+        let since = world.now();
+        let times = fault.failover_times();
+        let outage = times.map(|(takeover, _)| since..since + takeover);
+        let mut demand = Demand {
+            since,
+            primary: (primary, term),
+            failed: times.map(|(_, unlisting)| (node, since + unlisting)),
+            unserved: times.map(|_| node),
+            port_outage: outage.clone().filter(|_| node == primary),
+            role_outage: outage.filter(|_| node == leader),
+        };
+        let ends = [node, others[0]];
+        if fault == LastingFault::BrokenLink && ends.contains(&primary) {
+            demand.unserved = ends.into_iter().find(|end| *end != primary);
+            demand.port_outage = Some(since + LINK_HANDOVER.start..since + LINK_HANDOVER.end);
+        }
+        self.begin_lasting(fault, node, &others).await;
+        self.hold((since + FAULT_TIME).saturating_sub(world.now()))
+            .await;
+        service.check(&demand);
+        self.end_lasting(fault, node).await;
+    }
+
+    /// Injects `fault` into `node`, or into its links to `others`.
+    async fn begin_lasting(&self, fault: LastingFault, node: usize, others: &[usize]) {
+        let world = &self.world;
+        let block = |from, to| world.network.block(world.name(from), world.name(to));
+        match fault {
+            LastingFault::Stop => self.stop(node).await,
+            LastingFault::Crash => self.kill(&[node], world.now()),
+            LastingFault::Pause => world.pause(node),
+            LastingFault::Mute => others.iter().for_each(|other| block(node, *other)),
+            LastingFault::Deaf => others.iter().for_each(|other| block(*other, node)),
+            LastingFault::Partition | LastingFault::BrokenLink => {
+                for other in others {
+                    block(node, *other);
+                    block(*other, node);
+                }
+            }
+            LastingFault::SlowDisk => self.break_disk(ProcessFault::SlowDisk, node),
+            LastingFault::HungDisk => self.break_disk(ProcessFault::HungDisk, node),
+            LastingFault::FullDisk => self.break_disk(ProcessFault::FullDisk, node),
+        }
+    }
+
+    async fn end_lasting(&mut self, fault: LastingFault, node: usize) {
+        match fault {
+            LastingFault::Stop | LastingFault::Crash => self.world.start(node, 0),
+            LastingFault::Pause => self.world.resume(node),
+            LastingFault::SlowDisk | LastingFault::HungDisk | LastingFault::FullDisk => {
+                self.repair_disk(node).await
+            }
+            _ => {}
+        }
+        self.end_episode().await;
+    }
+}

@@ -1,0 +1,29 @@
+//! The port, a role and the registry work on the healthy majority during a lasting fault.
+
+use std::time::Duration;
+
+use dd_fault_test::LastingFault::{BrokenLink, Crash, Deaf, HungDisk, Stop};
+use dd_fault_test::{LastingFault, Scenario, Victim};
+
+fn keep_each_fault(victim: Victim, faults: &[LastingFault]) {
+    for &fault in faults {
+        Scenario::new(3)
+            .acknowledge_from_disk(Duration::from_millis(10))
+            .run(async |cluster| cluster.keep_fault(fault, victim).await);
+    }
+}
+
+#[test]
+fn the_majority_serves_beside_a_faulty_primary() {
+    keep_each_fault(Victim::Primary, &LastingFault::ALL);
+}
+
+#[test]
+fn the_majority_serves_beside_a_faulty_leader() {
+    keep_each_fault(Victim::Leader, &[Stop, Crash, Deaf, HungDisk]);
+}
+
+#[test]
+fn the_majority_serves_beside_a_faulty_follower() {
+    keep_each_fault(Victim::Follower, &[Crash, BrokenLink]);
+}
