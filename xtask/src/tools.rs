@@ -34,7 +34,7 @@ const EXPERIMENTS: &[&str] = &["experiment", "bench"];
 pub(crate) fn find(command: &str) -> Result<(&'static str, Profile)> {
     Ok(match command {
         "sabotage" => ("lab", Profile::Rules),
-        _ if LAB.contains(&command) => ("lab", Profile::Optimized),
+        _ if LAB.contains(&command) => ("lab", Profile::Checked),
         _ if EXPERIMENTS.contains(&command) => ("experiments", Profile::Release),
         _ if PROCESS_CHECKS.contains(&command) => ("process-checks", Profile::current()),
         _ => bail!("unknown command {command:?}: see `cargo xtask --help`"),

@@ -1,4 +1,4 @@
-//! Limits how much each excuse may cover in the default seeds.
+//! Limits how much each excuse may cover in the default seeds, and in a campaign.
 //!
 //! An excuse that grows, through a change to the harness or the product, turns checks off without
 //! failing any. Each ceiling is about one and a half times the usual share, and more for an excuse

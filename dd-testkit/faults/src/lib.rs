@@ -17,7 +17,7 @@
 //! | `client`, `resp` | a Redis client that records its writes |
 //! | `waits` | the reasons for which a command may wait |
 //! | `history`, `ledger` | which acknowledged writes must have survived, and which have |
-//! | `monitor`, `startup` | the checks that apply to every workload |
+//! | `monitor`, `startup`, `panics` | the checks that apply to every workload |
 //! | `service` | what a healthy majority must provide during a lasting fault |
 //! | `health` | which nodes are undisturbed, and which are connected |
 //! | `checks`, `ceilings` | how often each check ran or was excused |
@@ -39,6 +39,7 @@ mod mix;
 mod monitor;
 mod nemesis;
 mod network;
+mod panics;
 mod process;
 mod resp;
 mod run;
@@ -54,6 +55,7 @@ mod world;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::catch_unwind;
 
 use crate::run::in_virtual_time;
 use crate::workloads::WORKLOADS;
@@ -105,11 +107,7 @@ pub fn workload_names() -> impl Iterator<Item = &'static str> {
 ///
 /// # Errors
 ///
-/// Returns the report as an error if a promise was violated.
-///
-/// # Panics
-///
-/// Panics if no runtime or temporary directory can be created.
+/// Returns the report as an error if a promise was violated, or anything panicked.
 pub fn run(seed: u64) -> Result<Report, Report> {
     play(seed, mix::first_workload(seed))
 }
@@ -122,13 +120,18 @@ pub fn run(seed: u64) -> Result<Report, Report> {
 ///
 /// # Panics
 ///
-/// Panics as `run` does, and if there is no such workload.
+/// Panics if there is no such workload.
 pub fn run_workload(seed: u64, index: usize) -> Result<Report, Report> {
     play(seed, WORKLOADS[index].0)
 }
 
 fn play(seed: u64, first: &'static str) -> Result<Report, Report> {
-    let report = in_virtual_time(mix::play(seed, first));
+    let outcome = catch_unwind(|| in_virtual_time(mix::play(seed, first)));
+    let report = outcome.unwrap_or_else(|_| Report {
+        seed,
+        violations: BTreeMap::from([panics::take_violation().unwrap_or_default()]),
+        ..Report::default()
+    });
     match report.violations.is_empty() {
         true => Ok(report),
         false => Err(report),

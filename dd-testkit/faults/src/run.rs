@@ -12,13 +12,14 @@ use crate::nemesis::{Nemesis, copies};
 use crate::settings::Settings;
 use crate::workloads::{self, Setup, WORKLOADS, full_cache};
 use crate::world::{CLUSTER, Phase, World};
-use crate::{client, monitor, startup, strays};
+use crate::{client, monitor, panics, startup, strays};
 
 /// Time for the last short TTLs to run out before the final checks.
 const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
 
 /// Runs `future` on this thread, with a clock that jumps ahead whenever all tasks wait.
 pub(crate) fn in_virtual_time<F: Future>(future: F) -> F::Output {
+    panics::watch();
     let runtime = Builder::new_current_thread()
         .enable_time()
         .start_paused(true)

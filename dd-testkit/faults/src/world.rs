@@ -20,7 +20,6 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-use crate::Report;
 use crate::checks::{Check, Excuse};
 use crate::forwarding::dialer;
 use crate::health::Trouble;
@@ -31,6 +30,7 @@ use crate::network::Network;
 use crate::process::Process;
 use crate::settings::{MEMORY_CEILING, Settings};
 use crate::strays::Launch;
+use crate::{Report, panics};
 
 /// Number of extra nodes that can join the cluster during a fault.
 const SPARE_NODES: usize = 2;
@@ -615,6 +615,10 @@ impl World {
         let is_quiet = datagrams <= MAX_DATAGRAM_RATE * self.now().as_secs();
         self.expect(is_quiet, "membership flooded the network", datagrams);
         self.trace(self.network.trace());
+        self.report
+            .borrow_mut()
+            .violations
+            .extend(panics::take_violation());
         Report {
             trace: self.trace.borrow().finish(),
             ..self.report.take()

@@ -42,6 +42,8 @@ pub enum Profile {
     Rules,
     /// An optimized build without LTO, which takes a third less time than `Release`.
     Optimized,
+    /// An optimized build with debug assertions and overflow checks. Don't measure with it.
+    Checked,
     /// The build of `dd-node` that users get, with LTO.
     Release,
     /// An optimized, statically linked build that runs on any Linux distribution.
@@ -74,6 +76,7 @@ impl Profile {
             Self::Rules if cfg!(dd_rules) && std::env::var_os(WRAPPER).is_some() => &mut cargo,
             Self::Rules => cargo.env(WRAPPER, root().join(".cargo/rustc-with-rules")),
             Self::Optimized => cargo.arg("--profile=optimized"),
+            Self::Checked => cargo.arg("--profile=checked"),
             Self::Release => cargo.arg("--release"),
             Self::Static => cargo.args(["--release", "--target", STATIC_TARGET]),
         };

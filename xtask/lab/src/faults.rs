@@ -10,6 +10,9 @@ use dd_fault_test::{Campaign, run, run_workload, workload_names};
 
 use crate::seeds;
 
+/// Number of seeds from which the ceilings on excuses apply. In fewer, one seed can decide a share.
+const MIN_SEEDS_FOR_CEILINGS: usize = 200;
+
 /// Runs real stores and Redis servers under faults in virtual time, and checks what clients see
 #[derive(Debug, Args)]
 pub(crate) struct Faults {
@@ -29,7 +32,11 @@ impl Faults {
         let start = Instant::now();
         let workload = self.workload.as_deref();
         let index = workload_names().position(|name| Some(name) == workload);
-        let run = |seed| index.map_or_else(|| run(seed), |index| run_workload(seed, index));
+        let run = |seed| {
+            index
+                .map_or_else(|| run(seed), |index| run_workload(seed, index))
+                .inspect_err(|report| println!("{report}"))
+        };
         let outcomes = seeds::run(self.seeds.clone(), self.max_failures, run);
         let mut campaign = Campaign::default();
         let mut failed = Vec::new();
@@ -37,7 +44,6 @@ impl Faults {
             let (Ok(report) | Err(report)) = outcome;
             campaign.add(report);
             if outcome.is_err() {
-                println!("{report}");
                 failed.push(*seed);
             }
         }
@@ -50,12 +56,27 @@ impl Faults {
         );
         // A replay of a few seeds, or of one workload, cannot reach every check.
         let is_complete = workload.is_none() && outcomes.len() >= workload_names().count();
-        let never_ran = campaign.never_ran();
+        let mut gaps = Vec::new();
+        if is_complete {
+            gaps.extend(
+                campaign
+                    .never_ran()
+                    .iter()
+                    .map(|check| format!("never ran: {check}")),
+            );
+        }
+        if is_complete && outcomes.len() >= MIN_SEEDS_FOR_CEILINGS {
+            gaps.extend(
+                campaign
+                    .overused_excuses()
+                    .iter()
+                    .map(|excuse| format!("too wide: {excuse}")),
+            );
+        }
+        gaps.iter().for_each(|gap| println!("{gap}"));
         match failed.first() {
-            None if is_complete && !never_ran.is_empty() => {
-                bail!("these checks never ran:\n{}", never_ran.join("\n"))
-            }
-            None => Ok(()),
+            None if gaps.is_empty() => Ok(()),
+            None => bail!("some checks never ran, or were excused too often"),
             Some(seed) => bail!(
                 "replay the first failure with: cargo xtask faults --seeds {seed}..{}{}",
                 seed + 1,

@@ -29,3 +29,9 @@ fn a_lost_write_is_noticed() {
 fn a_lost_write_is_noticed_after_its_process_was_sealed() {
     lose_commits(150);
 }
+
+#[test]
+#[should_panic(expected = "a task panicked")]
+fn a_panic_in_a_spawned_task_is_noticed() {
+    Scenario::new(3).run(async |_| drop(tokio::spawn(async { panic!("planted") })));
+}
