@@ -82,6 +82,17 @@ impl Beats {
         })
     }
 
+    /// Returns `true` if `member` has left, or is down and no longer beats. A node that receives
+    /// nothing reports healthy members as down, until they refute that.
+    pub(crate) fn is_gone(&self, member: &Member) -> bool {
+        if member.state != MemberState::Down {
+            return !member.state.is_alive();
+        }
+        let latest = self.latest.lock();
+        let beat = latest.get(&member.node);
+        beat.is_none_or(|beat| beat.at.elapsed() > MAX_BEAT_AGE)
+    }
+
     /// Forgets the processes that have ended, and counts the silence of the others. Call this once
     /// per [`POLL_INTERVAL`].
     pub(crate) fn review(&self, members: &[Member]) {

@@ -132,9 +132,9 @@ impl Tenure {
             let (members, beats) = (self.candidate.store.election_members(), &self.fences.beats);
             beats.review(&members);
             let silence = CLOSE_AFTER_PROBES * self.candidate.config.probe;
-            let down = members.into_iter().filter(|member| {
-                !member.state.is_alive() || beats.is_silent(&member.node, silence)
-            });
+            let down = members
+                .into_iter()
+                .filter(|member| beats.is_gone(member) || beats.is_silent(&member.node, silence));
             self.fences.set_down(down.map(|it| it.node).collect());
             if let Err(end) = self.verify().await {
                 return end;

@@ -27,3 +27,9 @@ fn the_majority_serves_beside_a_faulty_leader() {
 fn the_majority_serves_beside_a_faulty_follower() {
     keep_each_fault(Victim::Follower, &[Crash, BrokenLink]);
 }
+
+/// The deaf node tells the primary that the other follower is down.
+#[test]
+fn a_false_failure_report_closes_no_connections() {
+    keep_each_fault(Victim::Follower, &[Deaf]);
+}
