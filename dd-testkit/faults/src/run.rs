@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use dd_test_host::with_ordered_tasks;
 use dd_testkit::Rng;
 use tokio::runtime::Builder;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
@@ -25,7 +26,8 @@ pub(crate) fn in_virtual_time<F: Future>(future: F) -> F::Output {
         .start_paused(true)
         .build()
         .expect("failed to create a runtime");
-    LocalSet::new().block_on(&runtime, future)
+    let tasks = LocalSet::new();
+    runtime.block_on(with_ordered_tasks(tasks.run_until(Box::pin(future))))
 }
 
 pub(crate) struct Run {

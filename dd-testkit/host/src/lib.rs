@@ -3,6 +3,8 @@
 //! This crate is internal and has no stable API. It is separate from `dd-testkit`, which does not
 //! depend on the store.
 
+mod turns;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -13,6 +15,8 @@ use dd_store::host::{Host, run_on};
 use dd_testkit::{FaultyDisk, Rng};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
+
+pub use crate::turns::with_ordered_tasks;
 
 /// The wall clock of a new host, since 1970. It is a full hour.
 pub const START: Duration = Duration::from_secs(1_800_000_000);
@@ -152,7 +156,7 @@ impl Host for SimHost {
     fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
         if !state.is_frozen {
-            return Poll::Ready(());
+            return turns::poll_turn(cx);
         }
         state.waiting.push(cx.waker().clone());
         Poll::Pending

@@ -34,7 +34,8 @@ use std::thread;
 use dd_fault_test::{Campaign, Report, run, run_workload, workload_names};
 use parking_lot::Mutex;
 
-/// The workloads whose default seeds run twice, to check that a seed replays identically.
+/// The workloads whose default seeds run twice, to check that a seed replays identically. The
+/// first and the last have the recommended setup, with concurrent clients on the primary port.
 const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
 
 /// The seeds that run by default besides the first of each workload.
