@@ -27,6 +27,9 @@ const FRAMES_IN_A_ROW: u32 = 7;
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// Time in which a node that is connected to a peer must notice that its clock is wrong.
 const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(2);
+/// The shortest cut for which a primary may hand over. It waits for 12 s without a beat, but the last
+/// one can be a second old, and a new link takes up to another.
+const BROKEN_LINK_TIME: Duration = Duration::from_secs(10);
 
 /// The latest period in which something was wrong with a process or a link.
 #[derive(Clone, Copy, Default)]
@@ -112,6 +115,15 @@ impl World {
         let of_node = |node| (self.disturbance(node, since)).or(self.paused_intake(node, since));
         let disturbance = of_node(a).or_else(|| of_node(b));
         disturbance.or_else(|| self.network.cut(self.name(a), self.name(b), since))
+    }
+
+    /// Returns `true` if a primary on `node` had a reason to hand over, at `since` or later.
+    pub(crate) fn had_broken_link(&self, node: usize, since: Duration) -> bool {
+        let own = self.name(node);
+        self.machines.iter().any(|other| {
+            self.network
+                .was_cut_for(BROKEN_LINK_TIME, own, &other.name, since)
+        })
     }
 
     /// Returns an excuse if `node` had no room for its peers' writes while a commit kept a snapshot.

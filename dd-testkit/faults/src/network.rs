@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ pub(crate) struct Network {
 /// What has happened in one direction between two nodes.
 #[derive(Default)]
 struct Record {
-    cut: Trouble,
+    /// Each period in which the direction was cut.
+    cuts: Vec<Range<Duration>>,
     busy_until: Option<Duration>,
     /// For each delay, the latest time at which a frame with that delay was in flight.
     delays: BTreeMap<Duration, Duration>,
@@ -117,7 +118,11 @@ impl Network {
     /// Drops every packet from `from` to `to`.
     pub(crate) fn block(&self, from: &NodeId, to: &NodeId) {
         self.links.block(from, to);
-        self.state.lock().record(from, to).cut = Trouble::ongoing("the link is cut");
+        let mut state = self.state.lock();
+        let now = state.epoch.elapsed();
+        let cuts = &mut state.record(from, to).cuts;
+        let start = cuts.pop_if(|it| it.end >= now).map_or(now, |it| it.start);
+        cuts.push(start..Duration::MAX);
     }
 
     pub(crate) fn set_loss(&self, percent: usize) {
@@ -130,17 +135,32 @@ impl Network {
         let mut state = self.state.lock();
         let now = state.epoch.elapsed();
         state.loss = state.loss.ended(now);
-        for record in state.records.values_mut() {
-            record.cut = record.cut.ended(now);
+        for cut in state.records.values_mut().flat_map(|it| it.cuts.last_mut()) {
+            cut.end = cut.end.min(now);
         }
     }
 
     /// Returns an excuse if the link between `a` and `b` was cut at `since` or later.
     pub(crate) fn cut(&self, a: &NodeId, b: &NodeId, since: Duration) -> Option<Excuse> {
+        self.was_cut_for(Duration::ZERO, a, b, since)
+            .then_some("the link is cut")
+    }
+
+    /// Returns `true` if, at `since` or later, the link between `a` and `b` had been cut for `time`.
+    pub(crate) fn was_cut_for(
+        &self,
+        time: Duration,
+        a: &NodeId,
+        b: &NodeId,
+        since: Duration,
+    ) -> bool {
         let mut state = self.state.lock();
+        let now = state.epoch.elapsed();
+        let counts =
+            |cut: &Range<Duration>| cut.end >= since && cut.start + time <= cut.end.min(now);
         [(a, b), (b, a)]
             .into_iter()
-            .find_map(|(from, to)| state.record(from, to).cut.since(since))
+            .any(|(from, to)| state.record(from, to).cuts.iter().any(counts))
     }
 
     /// Returns an excuse if, at `since` or later, the link between `a` and `b` was busy or took

@@ -51,8 +51,8 @@ pub(crate) struct Demand {
     pub(crate) primary: (usize, u64),
     /// The node that is down or cut off, and when it must have left the registry.
     pub(crate) failed: Option<(usize, Duration)>,
-    /// The node that can't reach the primary.
-    pub(crate) unserved: Option<usize>,
+    /// The node whose link to the primary is broken, and when it must serve again.
+    pub(crate) unlinked: Option<(usize, Duration)>,
     /// When the port may be out of service. Without such a period, the primary must stay.
     pub(crate) port_outage: Option<Range<Duration>>,
     /// The same for the role.
@@ -195,8 +195,14 @@ impl Service {
 
     fn check_port(&self, demand: &Demand) {
         for call in self.calls.borrow().iter() {
-            if call.sent_at >= demand.since && Some(call.node) != demand.unserved {
-                let excuse = excuse(demand.port_outage.as_ref(), call.sent_at);
+            if call.sent_at >= demand.since
+                && demand.failed.is_none_or(|(node, _)| node != call.node)
+            {
+                let is_unlinked = demand
+                    .unlinked
+                    .is_some_and(|(node, until)| node == call.node && call.sent_at < until);
+                let excuse = excuse(demand.port_outage.as_ref(), call.sent_at)
+                    .or(is_unlinked.then_some(FAILING_OVER));
                 let is_served = matches!(call.reply, Some(Value::Integer(_)));
                 self.expect(excuse, is_served, NOT_SERVED, call);
             }

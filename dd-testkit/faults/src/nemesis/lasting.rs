@@ -21,7 +21,7 @@ const TAKEOVER_TIME: Duration = Duration::from_secs(9);
 /// Time in which a silent node leaves the registry.
 const UNLISTING_TIME: Duration = Duration::from_secs(11);
 /// Both of those for a node that stops. It serves its clients for a second first.
-const STOP_TIME: Duration = Duration::from_millis(2500);
+const STOP_TIME: Duration = Duration::from_secs(2);
 /// Time after which the connections of a node that hears nothing close. Only then is it silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// When the primary hands over because one of its links is broken.
@@ -139,13 +139,20 @@ impl Nemesis {
             since,
             primary: (primary, term),
             failed: times.map(|(_, unlisting)| (node, since + unlisting)),
-            unserved: times.map(|_| node),
+            unlinked: None,
             port_outage: outage.clone().filter(|_| node == primary),
             role_outage: outage.filter(|_| node == leader),
         };
         let ends = [node, others[0]];
         if fault == LastingFault::BrokenLink && ends.contains(&primary) {
-            demand.unserved = ends.into_iter().find(|end| *end != primary);
+            // A process only hands over once in ten minutes.
+            let started_at = world.process(primary).map_or(since, |it| it.started_at);
+            let until = match world.had_broken_link(primary, started_at) {
+                true => Duration::MAX,
+                false => since + LINK_HANDOVER.end,
+            };
+            let far_end = ends.into_iter().find(|end| *end != primary);
+            demand.unlinked = far_end.map(|node| (node, until));
             demand.port_outage = Some(since + LINK_HANDOVER.start..since + LINK_HANDOVER.end);
         }
         self.begin_lasting(fault, node, &others).await;
