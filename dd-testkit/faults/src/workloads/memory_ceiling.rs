@@ -51,7 +51,9 @@ impl Workload for MemoryCeiling {
         let process = client.world().process(client.node);
         let process = process.ok_or(Interrupted::Disconnected)?;
         let percent = client.world().resident_percent(client.node);
-        let can_evict = !client.world().config.cache.is_empty();
+        // A node that is still loading evicts nothing, and may reply `OOM` instead of `LOADING`.
+        let is_ready = process.store().is_some_and(|store| store.is_ready());
+        let can_evict = is_ready && !client.world().config.cache.is_empty();
         let is_at_ceiling = percent >= if can_evict { 95 } else { 90 };
 
         let was_refused = is_refused(client.call("INCR probe").await)?;
