@@ -224,7 +224,7 @@ fn items() -> Result {
     item::<LwwMap<u64, u64>>("LwwMap", |map, n| map.insert(n, n))?;
     item::<List<u64>>("List", |list, n| list.push_back(n))?;
     item::<OrMap<u64, MvRegister<u64>>>("MvRegister", |map, n| map.entry(n).set(n))?;
-    item::<OrMap<u64, MaxRegister<u64>>>("MaxRegister", |map, n| _ = map.entry(n).raise(n))?;
+    item::<OrMap<u64, MaxRegister<u64>>>("MaxRegister", |map, n| map.entry(n).raise(n))?;
     item::<PnCounterMap<u64>>("counter", |map, n| map.entry(n).add(1))?;
     item::<OrMultiMap<u64, u64>>("set of one", |map, n| _ = map.entry(n).insert(n))?;
     item::<OrMap<u64, Note>>("record with a counter", |map, n| {
