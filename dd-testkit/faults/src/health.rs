@@ -27,8 +27,8 @@ const FRAMES_IN_A_ROW: u32 = 7;
 const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// Time in which a node that is connected to a peer must notice that its clock is wrong.
 const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(2);
-/// The shortest cut for which a primary may hand over. It waits for 12 s without a beat, but the last
-/// one can be a second old, and a new link takes up to another.
+/// The shortest cut for which a primary may hand over. It waits for 12 s without a beat, but the
+/// last one can be a second old, and a new link takes up to another.
 const BROKEN_LINK_TIME: Duration = Duration::from_secs(10);
 
 /// The latest period in which something was wrong with a process or a link.

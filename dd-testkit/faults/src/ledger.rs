@@ -1,8 +1,8 @@
 //! Remembers which events the cluster really had when it sealed their origin.
 //!
 //! A context contains every event of a sealed process, including those that a crash has lost. So it
-//! can't tell whether a write has survived. Asking at each convergence is not enough either, because
-//! the nodes may seal before it, or lose an event after it.
+//! can't tell whether a write has survived. Asking at each convergence is not enough either,
+//! because the nodes may seal before it, or lose an event after it.
 
 use dd_store::types::{Context, Dot};
 
@@ -21,8 +21,8 @@ fn context(process: &Process) -> Option<Context> {
     Some(process.store()?.by_bytes().context())
 }
 
-/// Returns the events of `old` that `new` has sealed. A seal only counts if its digest matches them,
-/// because a node that has further events is reset, and loses those.
+/// Returns the events of `old` that `new` has sealed. A seal only counts if its digest matches
+/// them, because a node that has further events is reset, and loses those.
 fn sealed_events(old: &Context, new: &Context) -> Context {
     let origins = || old.iter().map(|(origin, _)| origin);
     let mut adopted = old.clone();

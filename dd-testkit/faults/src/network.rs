@@ -146,7 +146,8 @@ impl Network {
             .then_some("the link is cut")
     }
 
-    /// Returns `true` if, at `since` or later, the link between `a` and `b` had been cut for `time`.
+    /// Returns `true` if, at `since` or later, the link between `a` and `b` had been cut for
+    /// `time`.
     pub(crate) fn was_cut_for(
         &self,
         time: Duration,

@@ -1,5 +1,5 @@
-//! Notices the panics of a run. Tokio catches those of spawned tasks, so a failed assertion in a node
-//! could otherwise pass for a closed connection.
+//! Notices the panics of a run. Tokio catches those of spawned tasks, so a failed assertion in a
+//! node could otherwise pass for a closed connection.
 
 use std::cell::RefCell;
 use std::panic::{set_hook, take_hook};

@@ -1,8 +1,8 @@
 //! Runs the tasks of simulated processes in a repeatable order.
 //!
 //! Tokio's `watch` channel wakes its receivers in a random order, which only an unstable API can
-//! seed. A task that is woken therefore first asks for a turn, and a dispatcher lets those that have
-//! asked run in the order in which they were spawned.
+//! seed. A task that is woken therefore first asks for a turn, and a dispatcher lets those that
+//! have asked run in the order in which they were spawned.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,8 +24,8 @@ thread_local! {
     static TURNS: RefCell<Turns> = RefCell::default();
 }
 
-/// Runs `future`, and meanwhile orders the spawned tasks of all hosts. Pass the result to `block_on`
-/// of a single-threaded runtime.
+/// Runs `future`, and meanwhile orders the spawned tasks of all hosts. Pass the result to
+/// `block_on` of a single-threaded runtime.
 pub async fn with_ordered_tasks<F: Future>(future: F) -> F::Output {
     TURNS.take();
     let dispatcher = tokio::spawn(poll_fn(dispatch));

@@ -18,8 +18,8 @@ use crate::client::{Client, Interrupted, Step};
 use crate::resp::{Connection, Value};
 use crate::world::World;
 
-/// Number of acknowledged writes after which the clients turn to the next key. It bounds the size of
-/// the replies, and the pairs of calls to compare.
+/// Number of acknowledged writes after which the clients turn to the next key. It bounds the size
+/// of the replies, and the pairs of calls to compare.
 const WRITES_PER_KEY: usize = 16;
 /// Share of the steps that make calls. Their fences take much of a run's CPU time.
 const BUSY_PERCENT: usize = 25;

@@ -1,4 +1,5 @@
-//! The faults of seeds that once failed, as scripts, so that a change of the mix does not lose them.
+//! The faults of seeds that once failed, as scripts, so that a change of the mix does not lose
+//! them.
 
 use std::time::Duration;
 
