@@ -99,7 +99,7 @@ async fn sync(State(store): State<Store>, list: Bytes) -> Result<Vec<u8>, Proble
     let mut ours = store.read(&TASKS, |tasks| tasks.get())??;
     let before = ours.0.context().clone();
     // If the merge fails on a duplicate replica ID, the tab detects the same conflict when it
-    // merges our response, and switches to a new ID.
+    // merges our response, and shows the error.
     if ours.0.merge(&theirs).is_err() || *ours.0.context() == before {
         return Ok(ours.0.encode());
     }

@@ -3,7 +3,7 @@
 
 import init, { List } from "./list.js";
 
-/** Replicas of this browser are saved under this, and their ids. */
+/** Replicas of this browser are saved under this, and a random name. */
 const SAVED = "tasks/";
 
 /** @param {string} id @returns {HTMLElement} */
@@ -28,7 +28,7 @@ const take = (id) =>
     });
   });
 
-/** Two tabs must not write under one id: each takes a replica that no other tab has, or begins a new one. */
+/** Two tabs must not save under one key: each takes a replica that no other tab has, or begins a new one. */
 async function takeAny() {
   const saved = Object.keys(localStorage).filter((key) => key.startsWith(SAVED));
   for (const key of saved.sort()) {
@@ -41,13 +41,12 @@ async function takeAny() {
 }
 
 await init();
-let id = await takeAny();
-const saved = localStorage.getItem(SAVED + id);
-const list = new List(id, saved === null ? undefined : toBytes(saved));
+const id = await takeAny();
+const list = new List(crypto.randomUUID());
 
 /** Saves the list, and shows it if it has changed. */
 function save() {
-  const text = toText(list.encode());
+  const text = toText(list.save());
   if (localStorage.getItem(SAVED + id) === text) return;
   localStorage.setItem(SAVED + id, text);
   show();
@@ -55,19 +54,13 @@ function save() {
 
 /** @param {Uint8Array} bytes */
 function merge(bytes) {
-  const spare = crypto.randomUUID();
-  if (list.merge(bytes, spare)) {
-    // What was saved here was not the newest: an older copy of the profile, say.
-    localStorage.removeItem(SAVED + id);
-    id = spare;
-    take(id);
-  }
+  list.merge(bytes);
   save();
 }
 
 async function sync() {
   try {
-    const answer = await fetch("tasks", { method: "POST", body: list.encode() });
+    const answer = await fetch("tasks", { method: "POST", body: list.save() });
     if (!answer.ok) throw new Error(await answer.text());
     merge(new Uint8Array(await answer.arrayBuffer()));
     element("state").textContent = "Synced with the server.";
@@ -114,8 +107,16 @@ addEventListener("storage", ({ key, newValue }) => {
   if (key?.startsWith(SAVED) && newValue !== null) merge(toBytes(newValue));
 });
 for (const key of Object.keys(localStorage)) {
-  if (key.startsWith(SAVED) && key !== SAVED + id) merge(toBytes(localStorage[key]));
+  if (!key.startsWith(SAVED)) continue;
+  try {
+    list.merge(toBytes(localStorage[key]));
+  } catch (error) {
+    console.error(`Setting ${key} aside. ${error}`);
+    localStorage.setItem(`damaged/${crypto.randomUUID()}`, localStorage[key]);
+    localStorage.removeItem(key);
+  }
 }
+save();
 show();
 sync();
 setInterval(sync, 2000);

@@ -24,8 +24,8 @@ const IN_SYNC: &str = "Synced with the server.";
 /// A script that returns the displayed tasks, with completed ones prefixed by `x`.
 const SHOWN: &str = "[...document.querySelectorAll('li')].map((item) => \
     (item.querySelector('input').checked ? 'x ' : '') + item.querySelector('label').innerText.trim())";
-/// A script that returns the replica ids under which a browser writes.
-const IDS: &str = "Object.keys(localStorage).sort()";
+/// A script that returns the keys under which a browser saves its lists.
+const KEYS: &str = "Object.keys(localStorage).sort()";
 
 /// Test the offline list example in Chromium
 ///
@@ -91,18 +91,18 @@ impl Lists {
         self.shows(&[&at_ann, &at_bob], json!(["bread", "x milk"]))?;
         done("two browsers edit, one of them offline, and then converge");
 
-        let ids = self.browser.run(&at_ann, IDS)?;
+        let keys = self.browser.run(&at_ann, KEYS)?;
         self.browser.reload(&at_ann)?;
         self.shows(&[&at_ann], json!(["bread", "x milk"]))?;
         self.add(&at_ann, "rice")?;
         let all = json!(["bread", "x milk", "rice"]);
         self.shows(&[&at_ann, &at_bob], all.clone())?;
-        let now = self.browser.run(&at_ann, IDS)?;
+        let now = self.browser.run(&at_ann, KEYS)?;
         ensure!(
-            now == ids,
-            "a reload changed the replica id from {ids} to {now}"
+            now == keys,
+            "a reload changed the storage key from {keys} to {now}"
         );
-        done("a reload keeps the replica id");
+        done("a reload keeps the storage key");
 
         let beside = self.open(&ann)?;
         self.shows(&[&beside], all)?;
@@ -122,10 +122,9 @@ impl Lists {
         self.older_copy(&at_bob, &at_ann)
     }
 
-    /// Tests a browser that resumes from an older copy of its storage and writes before it
+    /// Tests a browser that starts from an older copy of its storage and writes before it
     /// reconnects to the server.
     fn older_copy(&mut self, tab: &Tab, other: &Tab) -> Result<()> {
-        let id = self.browser.run(tab, IDS)?;
         self.browser
             .run(tab, "window.name = JSON.stringify(localStorage)")?;
         self.add(tab, "unsaved")?;
@@ -137,15 +136,19 @@ impl Lists {
         self.browser.reload(tab)?;
         self.shows(&[tab], json!(["bread", "x milk", "rice", "salt", "tea"]))?;
         self.add(tab, "wine")?;
+        self.click(other, "button[aria-label=\"Remove bread\"]")?;
         self.browser.block(tab, &[])?;
-        let all = json!(["bread", "x milk", "rice", "salt", "tea", "unsaved", "wine"]);
-        self.shows(&[tab, other], all)?;
-        let now = self.browser.run(tab, IDS)?;
-        ensure!(
-            now != id,
-            "two writers used the id {id} without detecting it"
-        );
-        done("a browser restored from older storage switches to a new id and loses nothing");
+        let all = json!(["x milk", "rice", "salt", "tea", "unsaved", "wine"]);
+        self.shows(&[tab, other], all.clone())?;
+        done("a browser restored from older storage loses nothing and revives nothing");
+
+        self.browser
+            .run(tab, "localStorage['tasks/0'] = 'Spoilt'")?;
+        self.browser.reload(tab)?;
+        self.shows(&[tab], all)?;
+        let kept = "Object.keys(localStorage).some((key) => key.startsWith('damaged/'))";
+        self.browser.wait(tab, kept, &json!(true))?;
+        done("a damaged list is set aside");
         Ok(())
     }
 

@@ -1,8 +1,6 @@
 //! The browser's replica of the to-do list, called from `page.js`.
 
-use std::num::ParseIntError;
-
-use crdt_core::{Causal, LoadError, LwwMap, ReplicaId, Timestamp};
+use crdt_core::{Causal, LwwMap, ReplicaId, Timestamp};
 use wasm_bindgen::JsError;
 use wasm_bindgen::prelude::wasm_bindgen;
 
@@ -16,21 +14,16 @@ pub struct List(Causal<Tasks>);
 
 #[wasm_bindgen]
 impl List {
-    /// Creates an empty list, or resumes from `saved`.
-    ///
-    /// `saved` must be the latest state that this replica saved, and no other instance may resume
-    /// from it.
+    /// Creates an empty list. `uuid` must be new at each page load, so that a browser whose storage
+    /// was restored from an older copy does not reuse its event numbers.
     ///
     /// # Errors
     ///
-    /// Fails if `uuid` is not a valid UUID or `saved` is not an encoded list.
+    /// Fails if `uuid` is not a valid UUID.
     #[wasm_bindgen(constructor)]
-    pub fn new(uuid: &str, saved: Option<Vec<u8>>) -> Result<Self, JsError> {
-        let id = id(uuid)?;
-        Ok(Self(match saved {
-            Some(saved) => Causal::resume(&saved, id)?,
-            None => Causal::new(id),
-        }))
+    pub fn new(uuid: &str) -> Result<Self, JsError> {
+        let id = u128::from_str_radix(&uuid.replace('-', ""), 16)?;
+        Ok(Self(Causal::new(ReplicaId::from_bytes(id.to_be_bytes()))))
     }
 
     /// Returns the tasks in order.
@@ -69,43 +62,17 @@ impl List {
         Ok(())
     }
 
-    /// Encodes the list for saving or sending.
-    ///
-    /// Always save before sending: this replica must not lose edits that others have already seen.
-    pub fn encode(&self) -> Vec<u8> {
-        self.0.encode()
+    /// Encodes the list for saving or sending, with a checksum.
+    pub fn save(&self) -> Vec<u8> {
+        self.0.save()
     }
 
-    /// Merges another replica's encoded list.
-    ///
-    /// Returns `true` if the merge reveals that another writer has used this replica's ID. In that
-    /// case, this replica switches to the ID `spare`, adopts the other list, and adds back the
-    /// tasks that only it had.
+    /// Merges a saved list, or that of another replica.
     ///
     /// # Errors
     ///
-    /// Fails if `bytes` is not an encoded list, or if `spare` is needed and is not a valid UUID.
-    pub fn merge(&mut self, bytes: &[u8], spare: &str) -> Result<bool, JsError> {
-        match self.0.merge_encoded(bytes) {
-            Ok(()) => return Ok(false),
-            Err(LoadError::UsedId(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
-        let mut rebuilt = Causal::<Tasks>::load(bytes, id(spare)?)?;
-        let mine = self.0.view();
-        for task in mine.keys() {
-            if rebuilt.view().contains_key(&task) {
-                continue;
-            }
-            let is_done = mine.get(&task)?.unwrap_or_default();
-            rebuilt.update(|tasks| tasks.insert(&task, &is_done))?;
-        }
-        self.0 = rebuilt;
-        Ok(true)
+    /// Fails if `bytes` is damaged, or is not a list.
+    pub fn merge(&mut self, bytes: &[u8]) -> Result<(), JsError> {
+        Ok(self.0.merge_encoded(bytes)?)
     }
-}
-
-fn id(uuid: &str) -> Result<ReplicaId, ParseIntError> {
-    let id = u128::from_str_radix(&uuid.replace('-', ""), 16)?;
-    Ok(ReplicaId::from_bytes(id.to_be_bytes()))
 }
