@@ -149,6 +149,7 @@ convert! {
     dd_store::types::LoadError,
     dd_store::types::MissingEvents,
     dd_store::types::PayloadError,
+    dd_store::types::SyncError,
 }
 
 #[cfg(feature = "quic")]
