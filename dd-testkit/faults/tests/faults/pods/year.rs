@@ -164,6 +164,12 @@ impl Service<'_> {
             problems
                 .retain(|it| it.severity() != Severity::Note && it.kind != ProblemKind::ManyNames);
             assert!(problems.is_empty(), "{problems:?}");
+            // The last sample's pod has left. Each overwrite names that pod, in 49 more bytes per
+            // push, until one of the tombstones is collected. Back-to-back writes rarely leave time
+            // for that, and the first sample has no such pod, so take the key over in advance.
+            let written = store.update(&SESSIONS.key("probe"), |it| it.set("x"));
+            written.expect("the store runs");
+            wait(6).await;
             let mut before = 0;
             // After each seal, the nodes tell each other all seals once. Leave that out.
             for write in 0..2 * WRITES {
