@@ -97,9 +97,11 @@ pub(crate) struct Fences {
     pub(crate) checks: Rounds,
     /// The numbers of the fences that have not passed yet, and when each began.
     pending: Mutex<VecDeque<(u64, Instant)>>,
-    /// `None` once the term has ended, like `checked`.
+    /// `None` once the term has ended, like `checked` and `delivered`.
     passed: watch::Sender<Option<Passed>>,
     checked: watch::Sender<Option<Checked>>,
+    /// The number of the latest fence whose writes a majority has in memory.
+    delivered: watch::Sender<Option<u64>>,
     /// Separate from these, so that a fence does not wake idle connections. Each gate holds a
     /// receiver.
     pub(crate) phase: watch::Sender<Phase>,
@@ -120,6 +122,7 @@ impl Fences {
             pending: Mutex::default(),
             passed: watch::Sender::new(Some(Passed::default())),
             checked: watch::Sender::new(Some(Checked::default())),
+            delivered: watch::Sender::new(Some(0)),
             phase: watch::Sender::new(Phase::Serving),
             down: watch::Sender::default(),
             beats: Beats::default(),
@@ -132,6 +135,11 @@ impl Fences {
         let number = self.fences.begin();
         self.pending.lock().push_back((number, Instant::now()));
         number
+    }
+
+    /// Records that a majority has the writes of the fence `number` in memory.
+    pub(crate) fn record_delivery(&self, number: u64) {
+        self.delivered.send_modify(|it| *it = it.and(Some(number)));
     }
 
     /// Releases the connections that the fence `number` covers, after passing `record` the time for
@@ -208,6 +216,11 @@ impl Fences {
         reached(&self.passed, |it| it.number >= number).await
     }
 
+    /// Waits until a majority has the writes of the fence `number` in memory.
+    pub(crate) async fn delivered(&self, number: u64) -> Result<u64, Closed> {
+        reached(&self.delivered, |it| *it >= number).await
+    }
+
     /// Waits until the check `number` or a later one has found the term unchanged.
     pub(crate) async fn checked(&self, number: u64) -> Result<Checked, Closed> {
         reached(&self.checked, |it| it.number >= number).await
@@ -245,6 +258,7 @@ impl Fences {
         if holds!("end-of-term-closes-connections") {
             self.passed.send_replace(None);
             self.checked.send_replace(None);
+            self.delivered.send_replace(None);
             self.phase.send_replace(Phase::Ended);
             self.phase.closed().await;
         }

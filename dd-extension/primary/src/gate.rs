@@ -33,12 +33,21 @@ impl From<Closed> for io::Error {
     }
 }
 
+/// What a connection's replies wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Round {
+    /// The fence with this number, or a later one.
+    Fence(u64),
+    /// The check with this number, or a later one.
+    Check(u64),
+}
+
 /// The permission to serve one connection as the primary. The server must:
 ///
 /// * run a command only while the gate [is open](Self::is_open), and a write only while it
 ///   [admits writes](Self::admits_writes);
 /// * give a blocking command an element only while it [may deliver](Self::may_deliver) one;
-/// * wait for a [`fence`](Self::fence) before it sends anything, and read no more commands
+/// * wait for a [`fence`](Self::fence) before it sends anything, and limit the writes that it runs
 ///   meanwhile;
 /// * close the connection after its last reply once the gate is [`closing`](Self::closing), and at
 ///   once when the term has [`ended`](Self::ended).
@@ -109,8 +118,8 @@ impl Gate {
     }
 
     /// Asks for a check without waiting for it. When it ends, the gate opens for 100 ms.
-    pub fn request_opening(&self) {
-        self.fences.checks.request();
+    pub fn request_check(&self) -> Round {
+        Round::Check(self.fences.checks.request())
     }
 
     /// Waits until a command may run.
@@ -159,31 +168,75 @@ impl Gate {
     ///
     /// Returns [`Closed`] if the term has ended. The replies must then be dropped.
     pub async fn fence(&mut self) -> Result<(), Closed> {
-        let passed = self.fences.next().await?;
-        // Buffered writes must not rely on a check from before the wait for the disks.
-        self.input_at = self.input_at.max(passed.at.unwrap_or(self.input_at));
-        self.grant_slack();
+        let round = self.request_fence();
+        self.wait_for(round).await?;
+        self.record_release(round);
         Ok(())
     }
 
-    /// Like [`fence`](Self::fence), for replies that show nothing but keys whose highest version is
-    /// `version`. If a fence has covered those, a check of the term is enough: they are on a
-    /// majority ahead of any successor, and none was serving when they were read.
+    /// Asks for a fence over all commands that have run, without waiting for it.
+    pub fn request_fence(&self) -> Round {
+        Round::Fence(self.fences.fences.request())
+    }
+
+    /// Like [`request_fence`](Self::request_fence), for replies that show nothing but keys whose
+    /// highest version is `version`. If a fence has covered those, a check of the term is enough:
+    /// they are on a majority ahead of any successor, and none was serving when they were read.
+    pub fn request_for_reads(&self, version: u64) -> Round {
+        let passed = self.fences.last_passed().unwrap_or_default();
+        if passed.number == 0 || passed.version < version && holds!("reads-wait-for-their-keys") {
+            self.request_fence()
+        } else {
+            self.request_check()
+        }
+    }
+
+    /// Returns `true` if `round` has passed, and the term has not ended.
+    pub fn has_passed(&self, round: Round) -> bool {
+        match round {
+            Round::Fence(number) => self
+                .fences
+                .last_passed()
+                .is_ok_and(|it| it.number >= number),
+            Round::Check(number) => self
+                .fences
+                .last_checked()
+                .is_ok_and(|it| it.number >= number),
+        }
+    }
+
+    /// Waits until `round` has passed.
     ///
     /// # Errors
     ///
     /// Returns [`Closed`] if the term has ended. The replies must then be dropped.
-    pub async fn fence_reads(&mut self, version: u64) -> Result<(), Closed> {
-        let passed = self.fences.last_passed()?;
-        if passed.number == 0 || passed.version < version && holds!("reads-wait-for-their-keys") {
-            return self.fence().await;
+    pub async fn wait_for(&self, round: Round) -> Result<(), Closed> {
+        match round {
+            Round::Fence(number) => self.fences.passed(number).await.map(drop),
+            Round::Check(number) => self.fences.checked(number).await.map(drop),
         }
-        self.fences.checked(self.fences.checks.request()).await?;
-        self.grant_slack();
-        Ok(())
     }
 
-    fn grant_slack(&mut self) {
+    /// Waits until a majority has the writes of `round` in memory. A check has no writes.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Closed`] if the term has ended.
+    pub async fn wait_for_delivery(&self, round: Round) -> Result<(), Closed> {
+        match round {
+            Round::Fence(number) => self.fences.delivered(number).await.map(drop),
+            Round::Check(_) => Ok(()),
+        }
+    }
+
+    /// Records that this connection is sending the replies that waited for `round`.
+    pub fn record_release(&mut self, round: Round) {
+        // Buffered writes must not rely on a check from before the wait for the disks.
+        if let Round::Fence(_) = round
+            && let Some(passed_at) = self.fences.last_passed().unwrap_or_default().at
+        {
+            self.input_at = self.input_at.max(passed_at);
+        }
         let checked_at = self.fences.last_checked().unwrap_or_default().for_writes_at;
         self.slack_until = checked_at.map(|at| at + WRITE_SLACK);
     }

@@ -64,7 +64,7 @@ use crate::forwarding::Link;
 use crate::tenure::Tenure;
 
 pub use crate::forwarding::{Addresses, Admitted, Authenticating, Authenticator, Distrust};
-pub use crate::gate::{Closed, Gate};
+pub use crate::gate::{Closed, Gate, Round};
 pub use crate::role::{
     CampaignError, FencingToken, LeaderChanges, LeaderGuard, LeadershipLost, MAX_ROLE_NAME,
     MAX_ROLES, Role,

@@ -88,6 +88,7 @@ impl Tenure {
                 }
             });
             if let Some(fence) = fence.await? {
+                self.fences.record_delivery(fence.number);
                 passing.push(Box::pin(self.complete(fence)));
             }
         }

@@ -23,8 +23,8 @@ pub(super) const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Bytes of a large reply that a client has to accept to show that it is still reading.
 const PROGRESS_BYTES: usize = 128 * 1024;
 
-/// Waits for more input, for invalidations, or for pub/sub messages, which are appended to `reply`.
-/// Returns `false` if the connection was closed or killed.
+/// Waits for more input, for held replies to be released, for invalidations, or for pub/sub
+/// messages, which are appended to `reply`. Returns `false` if the connection was closed or killed.
 pub(super) async fn receive(
     stream: &mut (impl AsyncRead + Unpin),
     session: &mut Session,
@@ -42,6 +42,10 @@ pub(super) async fn receive(
             {
                 write_message(session, &message, reply);
             }
+            Ok(true)
+        }
+        released = session.held.released(session.gate.as_ref()), if !session.held.is_empty() => {
+            released?;
             Ok(true)
         }
         () = client.woken() => Ok(!client.is_killed()),
@@ -78,6 +82,37 @@ pub(super) async fn write(
     reply: &mut Reply,
     session: &mut Session,
 ) -> io::Result<()> {
+    append_pushes(reply, session);
+    if session.gate.is_some() {
+        wait_for_fence(stream, reply, session).await?;
+    }
+    send(stream, reply, session).await
+}
+
+/// Like [`write()`], but queues the replies that would wait for this connection's writes, so that
+/// its next commands can run meanwhile. The caller has to call this again once they are released.
+pub(super) async fn write_or_hold(
+    stream: &mut (impl AsyncWrite + Unpin),
+    reply: &mut Reply,
+    session: &mut Session,
+) -> io::Result<()> {
+    append_pushes(reply, session);
+    if session.may_hold(reply) {
+        if !reply.bytes().is_empty() {
+            session.hold(reply);
+        }
+        publish_state(reply, session);
+        return send_released(stream, session).await;
+    }
+    if session.gate.is_some() {
+        wait_for_fence(stream, reply, session).await?;
+    }
+    send(stream, reply, session).await
+}
+
+/// Appends the client's invalidations and lines of `MONITOR` to `reply`.
+#[inline]
+fn append_pushes(reply: &mut Reply, session: &Session) {
     if session.client.outbox.is_filled() {
         let is_subscriber = session.subscriber.is_some();
         session.client.outbox.drain(reply, is_subscriber);
@@ -85,30 +120,74 @@ pub(super) async fn write(
     if let Some(monitor) = &session.monitor {
         monitor.drain(reply);
     }
-    if let Some(gate) = &mut session.gate
+}
+
+/// Sends the held replies, and waits until `reply` may follow them.
+async fn wait_for_fence(
+    stream: &mut (impl AsyncWrite + Unpin),
+    reply: &Reply,
+    session: &mut Session,
+) -> io::Result<()> {
+    let mut round = None;
+    if let Some(gate) = &session.gate
         && !reply.bytes().is_empty()
         && holds!("replies-wait-for-a-fence")
     {
-        let held = &session.client.buffers.replies;
-        held.store(reply.bytes().len(), Ordering::Relaxed);
-        match take(&mut session.unfenced).version_in(reply) {
-            Some(version) => gate.fence_reads(version).await?,
-            None => gate.fence().await?,
-        }
+        let waiting = &session.client.buffers.replies;
+        waiting.store(reply.bytes().len(), Ordering::Relaxed);
+        round = Some(take(&mut session.unfenced).request_round(gate, reply));
     }
-    send(stream, reply, session).await
+    send_held(stream, session).await?;
+    if let Some((gate, round)) = session.gate.as_mut().zip(round) {
+        gate.wait_for(round).await?;
+        gate.record_release(round);
+    }
+    Ok(())
 }
 
-/// Like [`write()`], without a fence. Publishes the session's state first, so that `CLIENT LIST`
-/// and `INFO` on any connection reflect every command that has been answered.
+/// Sends all held replies as they are released.
+pub(super) async fn send_held(
+    stream: &mut (impl AsyncWrite + Unpin),
+    session: &mut Session,
+) -> io::Result<()> {
+    while !session.held.is_empty() {
+        session.held.released(session.gate.as_ref()).await?;
+        send_released(stream, session).await?;
+    }
+    Ok(())
+}
+
+/// Sends the held replies that have been released.
+pub(super) async fn send_released(
+    stream: &mut (impl AsyncWrite + Unpin),
+    session: &mut Session,
+) -> io::Result<()> {
+    let replies = session.take_released();
+    if !replies.is_empty() {
+        let buffers = &session.client.buffers;
+        buffers.replies.fetch_add(replies.len(), Ordering::Relaxed);
+        write_in_time(stream, &replies, buffers).await?;
+        buffers.replies.fetch_sub(replies.len(), Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+/// Publishes the session's state. This precedes each reply, so that `CLIENT LIST` and `INFO` on any
+/// connection reflect every command that has been answered.
+#[inline]
+fn publish_state(reply: &Reply, session: &mut Session) {
+    let (commands, now) = (take(&mut session.uncounted), Instant::now());
+    session.shared.clients.count(commands, now);
+    session.update_client_info(reply, now);
+}
+
+/// Like [`write()`], without a fence. No earlier replies may be held.
 pub(super) async fn send(
     stream: &mut (impl AsyncWrite + Unpin),
     reply: &mut Reply,
     session: &mut Session,
 ) -> io::Result<()> {
-    let (commands, now) = (take(&mut session.uncounted), Instant::now());
-    session.shared.clients.count(commands, now);
-    session.update_client_info(reply, now);
+    publish_state(reply, session);
     let buffers = &session.client.buffers;
     if reply.is_too_large() {
         return Err(large_reply_error());

@@ -11,6 +11,7 @@ pub(crate) mod clients;
 mod deferred_keys;
 pub(crate) mod exposure;
 mod heartbeat;
+mod held_replies;
 mod key_caches;
 pub(crate) mod log_throttle;
 mod login;

@@ -1,18 +1,21 @@
-//! What a client of the primary port has done since its last fence.
+//! What a client of the primary port has done since it last asked for a fence.
 
 use crdt_core::holds;
+use dd_primary::{Gate, Round};
 use dd_redis_protocol::Reply;
 
-/// Size in bytes of the writes that a connection may run between two fences. They become late
-/// writes if the primary is cut off.
-const MAX_BATCH: usize = 16 * 1024;
+/// Size in bytes of the writes that a connection may run before it waits until a majority has them
+/// in memory. They become late writes if the primary is cut off.
+pub(crate) const MAX_BATCH: usize = 16 * 1024;
 /// About the size of the framing of one argument.
 const ARGUMENT_OVERHEAD: usize = 6;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Unfenced {
     /// The size of the writes.
-    batch: usize,
+    pub(crate) written: usize,
+    /// The size of the connection's earlier writes that a majority may not have received yet.
+    pub(crate) undelivered: usize,
     /// Whether there was a command that may not reply early.
     needs_fence: bool,
     /// The total length of the replies to the other commands, and the highest version of their
@@ -25,7 +28,7 @@ impl Unfenced {
     /// Counts the write `argv` towards the batch.
     pub(crate) fn add_write(&mut self, argv: &[&[u8]]) {
         let sizes = argv.iter().map(|arg| arg.len() + ARGUMENT_OVERHEAD);
-        self.batch += sizes.sum::<usize>();
+        self.written += sizes.sum::<usize>();
     }
 
     /// Records a reply of `len` bytes that shows nothing but keys with at most this `version`.
@@ -39,15 +42,19 @@ impl Unfenced {
         self.needs_fence = true;
     }
 
-    /// Returns true if no further write may run before a fence.
+    /// Returns true if no further write may run until a majority has received the batch.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
-        self.batch >= MAX_BATCH && holds!("batch-of-writes-is-bounded")
+        self.undelivered + self.written >= MAX_BATCH && holds!("batch-of-writes-is-bounded")
     }
 
-    /// Returns the highest version of the keys that `reply` shows, unless it needs a whole fence.
-    /// It does if it contains anything that no command accounts for, such as a message.
-    pub(crate) fn version_in(&self, reply: &Reply) -> Option<u64> {
-        (!self.needs_fence && self.early_len == reply.bytes().len()).then_some(self.version)
+    /// Asks `gate` for the round that `reply` has to wait for. That is a whole fence if it contains
+    /// anything that no command accounts for, such as a message.
+    pub(crate) fn request_round(self, gate: &Gate, reply: &Reply) -> Round {
+        if !self.needs_fence && self.early_len == reply.bytes().len() {
+            gate.request_for_reads(self.version)
+        } else {
+            gate.request_fence()
+        }
     }
 }

@@ -22,6 +22,7 @@ mod primary_fences;
 mod primary_history;
 mod primary_links;
 mod primary_outages;
+mod primary_pipelines;
 mod registry;
 mod restarts;
 mod rolling_restart;

@@ -9,15 +9,14 @@ use dd_fault_test::{Connection, Script, Value};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::numbered;
 use crate::primary::{admitted, ask, next, try_ask, with_primary};
 use crate::primary_outages::with_fsync;
 
-const ROUND_TRIP: Duration = Duration::from_millis(10);
+pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(10);
 const FSYNC: Duration = Duration::from_millis(30);
 
 /// Gives all links the [`ROUND_TRIP`], and all disks the [`FSYNC`].
-async fn slow_down(cluster: &Script, size: usize) {
+pub(crate) async fn slow_down(cluster: &Script, size: usize) {
     for node in 0..size {
         cluster.set_commit_time(node, FSYNC);
         (0..node).for_each(|other| cluster.delay(node, other, ROUND_TRIP / 2));
@@ -151,28 +150,6 @@ fn writes_are_served_over_long_links_to_slow_disks_beside_a_stream_of_messages()
             time = median_time(&mut client, "INCR id") => assert!(time < Duration::from_secs(3)),
         }
     });
-}
-
-#[test]
-fn a_pipeline_that_is_read_ahead_leaves_only_one_batch_of_late_writes() {
-    for prefix in ["", "CLIENT REPLY OFF\n"] {
-        with_primary(with_fsync(3), async |cluster| {
-            slow_down(cluster, 3).await;
-            let mut client = admitted(cluster, 0).await;
-            sleep(ROUND_TRIP).await;
-            let push = format!("RPUSH jobs {{}}{}", "x".repeat(1000));
-            let pipeline = format!("{prefix}{}", numbered(60, &push));
-            client.send(&pipeline).await.unwrap();
-            // The answers that admit the pipeline are on their way.
-            sleep(ROUND_TRIP * 8 / 10).await;
-            (0..3).for_each(|node| cluster.hang_disk(node));
-            cluster.wait(1).await;
-            assert_eq!(cluster.call(0, "LLEN jobs").await.item(), 16, "{prefix}");
-            join_all((0..3).map(|node| cluster.repair_disk(node))).await;
-            cluster.wait(1).await;
-            assert_eq!(cluster.call(0, "LLEN jobs").await.item(), 60);
-        });
-    }
 }
 
 #[test]

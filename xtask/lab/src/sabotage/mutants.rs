@@ -386,7 +386,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("reads-wait-for-their-keys", "a crash does not take back what an early reply has shown", Test("dd-testkit/faults", "no_reply_is_taken_back_by_a_fault_that_strikes_at_once")),
     rule("reads-wait-for-their-keys", "a read replies early only if a fence has covered its keys", Test("dd-testkit/faults", "no_read_shows_a_change_before_a_majority_has_stored_it")),
     rule("stalled-fence-stops-writes", "the primary admits no writes while a fence is stalled", Test("dd-testkit/faults", "stalled_disks_stop_writes_but_not_the_reads_of_other_keys")),
-    rule("batch-of-writes-is-bounded", "a connection runs at most 16 kB of writes between two fences", Test("dd-testkit/faults", "a_pipeline_that_is_read_ahead_leaves_only_one_batch_of_late_writes")),
+    rule("batch-of-writes-is-bounded", "a connection has at most 16 kB of writes that no majority has received", Test("dd-testkit/faults", "a_pipeline_that_is_read_ahead_leaves_only_one_batch_of_late_writes")),
     rule("commands-need-a-fresh-fence", "the primary runs commands only shortly after a fence", Test("dd-testkit/faults", "a_write_that_arrived_before_a_partition_does_not_run_long_after_it")),
     rule("abandoned-commands-are-not-admitted", "the input of a client that left during a fence is discarded", Test("dd-testkit/faults", "a_pop_does_not_run_for_a_client_that_gave_up_waiting")),
     rule("blocking-pops-skip-the-fence", "replies to `BLPOP` and `BRPOP` are not held", Test("dd-testkit/faults", "a_blocking_pop_is_delivered_twice_rather_than_lost")),
