@@ -60,7 +60,7 @@ use tokio::time::Instant;
 use crate::candidate::{Candidate, TermId};
 use crate::election::Election;
 use crate::fences::Fences;
-use crate::forwarding::Link;
+use crate::forwarding::{DialQueue, Link};
 use crate::tenure::Tenure;
 
 pub use crate::forwarding::{Addresses, Admitted, Authenticating, Authenticator, Distrust};
@@ -171,6 +171,7 @@ struct Remote {
 pub struct Primary {
     candidate: Arc<Candidate>,
     dial: Dial,
+    dial_queue: DialQueue,
     link: Link,
     /// Each listener holds a receiver.
     must_stop_listening: watch::Sender<()>,
@@ -192,6 +193,7 @@ impl Primary {
         Self {
             candidate: Arc::new(candidate),
             dial,
+            dial_queue: DialQueue::new(),
             link: Link::default(),
             must_stop_listening: watch::Sender::default(),
             dial_logged_at: Mutex::default(),

@@ -1,11 +1,12 @@
 //! How the primary port forwards a connection. The tests play the client and the primary.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::Arc;
 
 use dd_extension::StoreConfig;
-use dd_primary::{Dial, Upstream};
+use dd_primary::{Dial, Primary, Upstream};
 use dd_store::types::ReplicaId;
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::sleep;
@@ -109,5 +110,64 @@ fn only_a_process_that_has_said_so_forwards_in_plain_text() {
             assert_eq!(a.store.plain_forwarder(&id("c")).await, last);
             assert_eq!(a.store.plain_forwarder(&id("b")).await, None);
         }
+    });
+}
+
+/// Returns a dialer whose concurrent dials share a CPU, and need 10 ms of it each. The primary
+/// sends back what it receives.
+fn overloaded_dialer() -> Dial {
+    let cpu = Arc::new(tokio::sync::Mutex::new(()));
+    Box::new(move |_, _| {
+        let cpu = Arc::clone(&cpu);
+        Box::pin(async move {
+            for _ in 0..5 {
+                let _running = cpu.lock().await;
+                sleep(2 * MILLISECOND).await;
+            }
+            let (near, far) = duplex(1000);
+            let (mut input, mut output) = tokio::io::split(far);
+            tokio::spawn(async move {
+                input.read_exact(&mut [0; HEADER_LEN]).await?;
+                tokio::io::copy(&mut input, &mut output).await
+            });
+            Ok(Box::new(near) as Box<dyn Upstream>)
+        })
+    })
+}
+
+/// Sends a byte to `port` on a new connection, and returns whether it comes back.
+async fn is_served(port: &Arc<Primary>) -> bool {
+    let (mut client, accepted) = duplex(1000);
+    client.write_all(b"*").await.unwrap();
+    let port = Arc::clone(port);
+    tokio::spawn(async move { port.accept(Box::new(accepted), b'*', None, || ()).await });
+    client.read_u8().await.is_ok_and(|byte| byte == b'*')
+}
+
+#[test]
+fn a_burst_of_clients_is_served_in_turn_except_for_those_that_have_left() {
+    simulate(async |machine| {
+        let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+        claim(&c).await;
+        let port = open_port_with(&a, 3, overloaded_dialer());
+        sleep(SECOND).await;
+        let burst = || join_all((0..1000).map(|_| is_served(&port)));
+        assert!(burst().await.into_iter().all(|is_served| is_served));
+
+        tokio::time::timeout(SECOND, burst()).await.unwrap_err();
+        let (is_served, took) = timed(is_served(&port)).await;
+        assert!(is_served && took < SECOND, "{took:?}");
+    });
+}
+
+#[test]
+fn clients_do_not_pile_up_behind_dials_that_get_no_answer() {
+    simulate(async |machine| {
+        let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
+        claim(&c).await;
+        let port = open_port_with(&a, 3, Box::new(|_, _| Box::pin(pending())));
+        sleep(SECOND).await;
+        let (_, took) = timed(join_all((0..1000).map(|_| is_served(&port)))).await;
+        assert!(took < 5 * SECOND, "{took:?}");
     });
 }

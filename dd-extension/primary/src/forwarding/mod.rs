@@ -2,10 +2,12 @@
 //!
 //! | module | job |
 //! | --- | --- |
+//! | `dial_queue` | limits the concurrent handshakes |
 //! | `header` | begins a connection between two nodes, and authenticates them |
 //! | `relay` | copies a client's bytes |
 //! | `link`, `echo` | the forwarder's and the primary's end of the connection that they watch |
 
+mod dial_queue;
 mod echo;
 mod header;
 mod link;
@@ -21,6 +23,8 @@ use dd_store::{NodeId, PrimaryStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::dial_queue::DialQueue;
+use self::dial_queue::WaitingClient;
 pub use self::header::{Addresses, Authenticating, Authenticator, Distrust};
 use self::header::{DialError, Header, Purpose};
 pub(crate) use self::link::Link;
@@ -112,15 +116,16 @@ impl Primary {
         }
     }
 
-    /// Admits or forwards the connection of one of this node's own clients. It stays unread until a
-    /// primary has accepted it, so it can wait for the next one.
+    /// Admits or forwards the connection of one of this node's own clients. Nothing is sent on until
+    /// a primary has accepted it, so it can wait for the next one.
     async fn route(
         &self,
         stream: Box<dyn Upstream>,
         addresses: Option<Addresses>,
     ) -> io::Result<Option<Admitted>> {
         let mut routes = self.candidate.route.subscribe();
-        let (began, mut patience) = (Instant::now(), ROUTE_TIMEOUT);
+        let mut client = WaitingClient::new(stream);
+        let mut patience = ROUTE_TIMEOUT;
         let (mut retry_delay, mut failure) = (FIRST_RETRY_DELAY, None);
         loop {
             let route = routes.borrow_and_update().clone();
@@ -132,7 +137,7 @@ impl Primary {
                 Route::Local(fences) => {
                     let (gate, addresses) = (Gate::new(fences, None), None);
                     return Ok(Some(Admitted {
-                        stream,
+                        stream: client.into_stream(),
                         gate,
                         addresses,
                     }));
@@ -144,14 +149,16 @@ impl Primary {
                     let dialed = tokio::select! {
                         biased;
                         () = &mut end => None,
-                        dialed = self.connect(&remote, Purpose::Client(addresses)) => Some(dialed),
+                        dialed = self.connect_in_turn(&remote, &mut client, addresses) => dialed,
                     };
                     match dialed {
                         Some(Ok((upstream, distrust))) => {
                             let end = async {
                                 tokio::select! { biased; () = end => {}, () = distrust => {} }
                             };
-                            return relay(stream, upstream, end).await.map(|()| None);
+                            return relay(client.into_stream(), upstream, end)
+                                .await
+                                .map(|()| None);
                         }
                         Some(Err(DialError::Declined)) => patience = PrimaryStatus::HANDOVER_TIME,
                         Some(Err(DialError::Failed(error))) => {
@@ -168,7 +175,7 @@ impl Primary {
                     retry_delay *= 2;
                 }
             }
-            let deadline = began + patience;
+            let deadline = client.since + patience;
             let wake_at = retry_at.map_or(deadline, |at| at.min(deadline));
             if timeout_at(wake_at, routes.changed()).await.is_err() && wake_at == deadline {
                 if let Some((primary, error)) = failure {
@@ -177,6 +184,21 @@ impl Primary {
                 return Err(Closed.into());
             }
         }
+    }
+
+    /// Connects to the primary for `client`. Returns `None` if the client never gets its turn.
+    async fn connect_in_turn(
+        &self,
+        remote: &Remote,
+        client: &mut WaitingClient,
+        addresses: Option<Addresses>,
+    ) -> Option<Result<(Box<dyn Upstream>, Distrust), DialError>> {
+        let _turn = self.dial_queue.wait_for_turn(client).await?;
+        let dialed = self.connect(remote, Purpose::Client(addresses)).await;
+        if dialed.is_ok() {
+            self.dial_queue.record_success();
+        }
+        Some(dialed)
     }
 
     /// Waits until `remote` is no longer the primary, or our link to it is broken.

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dd_primary::{Admitted, Upstream};
+use rustls::server::Acceptor;
 use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
 use crate::server::accept::{ClientCountGuard, set_tcp_options};
 use crate::server::client_limit::{REJECT_TIMEOUT, refuse};
@@ -21,7 +23,7 @@ use crate::state::clients::Socket;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
 
-/// Timeout for the TLS handshake.
+/// Timeout for each of a client's two parts of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the primary waits for a forwarder to close a connection that has ended.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -131,9 +133,30 @@ async fn serve_within(
     let stream: &mut dyn Upstream = match tls {
         None => stream,
         Some(tls) => {
-            encrypted = Box::new(timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??);
+            encrypted = Box::new(Box::pin(handshake(stream, &tls, &session.shared)).await?);
             &mut *encrypted
         }
     };
     serve(stream, session).await
+}
+
+/// Runs a client's TLS handshake. Clients take turns for the expensive step, so that a burst does
+/// not starve the node's other tasks. A turn waits for no input, so slow clients can't use them up.
+async fn handshake<S: Upstream>(
+    stream: S,
+    tls: &TlsAcceptor,
+    shared: &Shared,
+) -> io::Result<TlsStream<S>> {
+    let hello = LazyConfigAcceptor::new(Acceptor::default(), stream);
+    let hello = timeout(HANDSHAKE_TIMEOUT, hello).await??;
+    let turn = shared
+        .limits
+        .handshakes
+        .acquire()
+        .await
+        .map_err(io::Error::other)?;
+    let rest = hello.into_stream(Arc::clone(tls.config()));
+    tokio::task::yield_now().await;
+    drop(turn);
+    timeout(HANDSHAKE_TIMEOUT, rest).await?
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dd_store::by_bytes::{Contribution, Metric, Reporter};
 use dd_store::{NodeId, Problem, ProblemKind, Store};
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::config::RedisConfig;
@@ -18,6 +19,8 @@ pub(crate) const KEEPALIVE_TIME: Duration = Duration::from_secs(300);
 /// How long the status reports a refusal. That spans several scrapes, but is too short for a single
 /// burst to trigger the alert for warnings.
 const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(300);
+/// Maximum number of TLS handshakes that we sign before other tasks get to run.
+const MAX_HANDSHAKES: usize = 16;
 
 /// Limits the number of clients, their buffers and their idle time.
 pub(crate) struct ClientLimits {
@@ -25,6 +28,7 @@ pub(crate) struct ClientLimits {
     pub(crate) client_count: Arc<AtomicUsize>,
     pub(crate) max_clients: usize,
     pub(crate) buffered: BufferLimit,
+    pub(crate) handshakes: Semaphore,
     pub(crate) idle: Option<Duration>,
     pub(crate) last_refusal: LastRefusal,
 }
@@ -39,6 +43,7 @@ impl ClientLimits {
             client_count,
             max_clients: config.clients,
             buffered: BufferLimit::default(),
+            handshakes: Semaphore::new(MAX_HANDSHAKES),
             idle: config.idle,
             last_refusal: LastRefusal::default(),
         }
