@@ -295,6 +295,54 @@ fn blocked_clients_neither_take_a_job_nor_time_out_while_the_disks_stall() {
     });
 }
 
+const EMPTY_POPS: [&str; 4] = [
+    "BRPOP jobs 1.5",
+    "BZPOPMIN set 1.5",
+    "BLMOVE jobs started LEFT LEFT 1.5",
+    "XREADGROUP GROUP group me BLOCK 1500 STREAMS log >",
+];
+
+#[test]
+fn a_pop_on_an_empty_queue_times_out_while_slow_disks_hold_it() {
+    with_primary(with_fsync(3), async |cluster| {
+        let cluster = &*cluster;
+        ask(cluster, 0, "XADD log 1 a b\nXGROUP CREATE log group $").await;
+        (0..3).for_each(|node| cluster.set_commit_time(node, Duration::from_millis(250)));
+        let write = async |pause| {
+            let mut client = admitted(cluster, 0).await;
+            while try_ask(&mut client, "INCR id").await.is_ok() {
+                sleep(pause * ROUND_TRIP).await;
+            }
+        };
+        let work = async |pop| {
+            let mut worker = admitted(cluster, 1).await;
+            for _ in 0..5 {
+                let reply = timeout(Duration::from_secs(4), try_ask(&mut worker, pop)).await;
+                assert_eq!(reply.expect(pop).unwrap(), Value::Null);
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = join_all((0..8).map(write)) => panic!("the writers were disconnected"),
+            _ = join_all(EMPTY_POPS.map(work)) => {}
+        }
+    });
+}
+
+#[test]
+fn a_cut_off_primary_tells_no_held_worker_that_its_queue_is_empty() {
+    for pop in EMPTY_POPS {
+        with_primary(with_fsync(3), async |cluster| {
+            ask(cluster, 0, "XGROUP CREATE log group $ MKSTREAM").await;
+            let mut worker = admitted(cluster, 0).await;
+            worker.send(pop).await.unwrap();
+            sleep(5 * ROUND_TRIP).await;
+            cluster.isolate(&[0]);
+            next(&mut worker).await.expect_err(pop);
+        });
+    }
+}
+
 #[test]
 fn only_the_reads_of_named_keys_overtake_other_writes() {
     with_primary(with_fsync(3), async |cluster| {

@@ -137,6 +137,23 @@ impl StreamRead {
         self.starts.iter().all(|start| matches!(start, Start::New))
     }
 
+    /// Returns true if the request's group exists in the stream `name`, and has no new entry.
+    pub(super) fn is_group_idle(&self, r: Reader<'_>, name: &[u8]) -> bool {
+        let group = self
+            .member
+            .as_ref()
+            .and_then(|member| group_of(r, name, &member.group));
+        group.is_some_and(|(stream, group)| {
+            group.position().is_ok_and(|position| {
+                stream
+                    .entries()
+                    .deliverable(&position, &r.horizon())
+                    .count_left()
+                    == 0
+            })
+        })
+    }
+
     /// Writes the available entries to `reply`. Returns false, leaving `reply` untouched, if there
     /// are none.
     pub fn read(
