@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use crdt_core::holds;
 use dd_gossip::{Side, Term, TermView};
-use dd_store::{Consistency, PrimaryStatus, Store};
+use dd_store::{Consistency, PrimaryOutage, PrimaryStatus, Store};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -60,7 +60,7 @@ use tokio::time::Instant;
 use crate::candidate::{Candidate, TermId};
 use crate::election::Election;
 use crate::fences::Fences;
-use crate::forwarding::{DialQueue, Link};
+use crate::forwarding::{DialQueue, Link, Probes};
 use crate::tenure::Tenure;
 
 pub use crate::forwarding::{Addresses, Admitted, Authenticating, Authenticator, Distrust};
@@ -164,6 +164,18 @@ struct Remote {
     is_plain: bool,
 }
 
+impl Remote {
+    /// Describes a connection to this primary that has failed with `error`.
+    fn unreachable(&self, error: &io::Error) -> PrimaryOutage {
+        let Term { node, port, .. } = &self.term;
+        let host = self
+            .address
+            .rsplit_once(':')
+            .map_or(&*self.address, |(host, _)| host);
+        PrimaryOutage::Unreachable(format!("{node} at {host}:{port}: {error}"))
+    }
+}
+
 /// One node's part in the election, and the router for the connections to its port.
 ///
 /// Spawn [`run`](Self::run), pass each connection to [`accept`](Self::accept), and call
@@ -173,6 +185,7 @@ pub struct Primary {
     dial: Dial,
     dial_queue: DialQueue,
     link: Link,
+    probes: Probes,
     /// Each listener holds a receiver.
     must_stop_listening: watch::Sender<()>,
     /// When a failed dial was last logged.
@@ -195,6 +208,7 @@ impl Primary {
             dial,
             dial_queue: DialQueue::new(),
             link: Link::default(),
+            probes: Probes::default(),
             must_stop_listening: watch::Sender::default(),
             dial_logged_at: Mutex::default(),
         }

@@ -2,7 +2,7 @@
 //!
 //! Each connection costs both nodes a TLS handshake. If thousands run at once on a slow CPU, they
 //! time out together, and delay the failure detector. So clients take turns, and wait for as long
-//! as the queue advances. The link does not queue.
+//! as the queue advances. The link and the probes don't queue.
 
 use std::future::pending;
 use std::io::{self, Cursor};

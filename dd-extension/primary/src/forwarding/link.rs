@@ -32,7 +32,7 @@ pub(crate) struct Link {
     clients: watch::Sender<()>,
     is_stopping: AtomicBool,
     /// Ends the wait for the next beat.
-    beat_now: Notify,
+    pub(super) beat_now: Notify,
     latest_echo: watch::Sender<Option<Echo>>,
 }
 
@@ -87,6 +87,7 @@ impl Primary {
         let mut routes = self.candidate.route.subscribe();
         loop {
             let route = routes.borrow_and_update().clone();
+            *self.probes.failure.lock() = None;
             let link = async {
                 let Route::Remote(remote) = route else {
                     return pending().await;
@@ -95,6 +96,7 @@ impl Primary {
                     biased;
                     never = self.keep_dialing(&remote) => never,
                     never = self.watch_echoes(&remote) => never,
+                    never = self.keep_probing(&remote) => never,
                 }
             };
             tokio::select! {
@@ -124,7 +126,9 @@ impl Primary {
                     log!(debug, %error, "the link to the primary has closed");
                 }
                 Err(DialError::Declined) => {}
-                Err(DialError::Failed(error)) => self.report_unreachable(remote, &error),
+                Err(DialError::Failed(error)) => {
+                    self.candidate.report(Some(remote.unreachable(&error)))
+                }
             }
             sleep(match self.link.echo_in(term) {
                 Some(_) => REDIAL_DELAY,
@@ -173,7 +177,7 @@ impl Primary {
                 .broken_link
                 .send_if_modified(|it| it.take().is_some());
             self.candidate.report(match echo - beat {
-                0 => None,
+                0 => self.probes.failure.lock().clone(),
                 STARTING => Some(PrimaryOutage::Electing),
                 _ => Some(PrimaryOutage::Unconfirmed),
             });
@@ -195,7 +199,7 @@ impl Primary {
                     sleep_until(echo.at + limit).await;
                     self.candidate.broken_link.send_replace(Some(term));
                     let error = io::Error::other(format!("no answer for {limit:?}"));
-                    self.report_unreachable(remote, &error);
+                    self.candidate.report(Some(remote.unreachable(&error)));
                 }
                 pending::<Infallible>().await
             };
@@ -205,14 +209,5 @@ impl Primary {
                 never = time_out => match never {},
             }
         }
-    }
-
-    fn report_unreachable(&self, remote: &Remote, error: &io::Error) {
-        let (node, port) = (&remote.term.node, remote.term.port);
-        let address = remote.address.rsplit_once(':');
-        let host = address.map_or(&*remote.address, |(host, _)| host);
-        let description = format!("{node} at {host}:{port}: {error}");
-        self.candidate
-            .report(Some(PrimaryOutage::Unreachable(description)));
     }
 }

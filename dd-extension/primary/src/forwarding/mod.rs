@@ -6,11 +6,13 @@
 //! | `header` | begins a connection between two nodes, and authenticates them |
 //! | `relay` | copies a client's bytes |
 //! | `link`, `echo` | the forwarder's and the primary's end of the connection that they watch |
+//! | `probe` | checks that new connections work |
 
 mod dial_queue;
 mod echo;
 mod header;
 mod link;
+mod probe;
 mod relay;
 
 use std::io;
@@ -28,6 +30,7 @@ use self::dial_queue::WaitingClient;
 pub use self::header::{Addresses, Authenticating, Authenticator, Distrust};
 use self::header::{DialError, Header, Purpose};
 pub(crate) use self::link::Link;
+pub(crate) use self::probe::Probes;
 use self::relay::relay;
 use crate::candidate::TermId;
 use crate::fences::Fences;
@@ -195,8 +198,10 @@ impl Primary {
     ) -> Option<Result<(Box<dyn Upstream>, Distrust), DialError>> {
         let _turn = self.dial_queue.wait_for_turn(client).await?;
         let dialed = self.connect(remote, Purpose::Client(addresses)).await;
-        if dialed.is_ok() {
-            self.dial_queue.record_success();
+        match dialed {
+            Ok(_) => self.dial_queue.record_success(),
+            Err(DialError::Failed(_)) => self.probes.is_wanted.notify_one(),
+            Err(DialError::Declined) => {}
         }
         Some(dialed)
     }

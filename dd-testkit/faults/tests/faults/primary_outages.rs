@@ -102,6 +102,28 @@ fn a_primary_whose_certificate_has_expired_hands_over_and_campaigns_last() {
 }
 
 #[test]
+fn a_forwarder_reports_that_new_connections_fail_and_keeps_the_old_ones() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let mut old = admitted(cluster, 1).await;
+        cluster.set_certificate_expired(1, true);
+        let mut new = cluster.connect_to_primary_port(1);
+        try_ask(&mut new, "PING").await.unwrap_err();
+        let outage = port_of(cluster, 1).await.outage;
+        assert!(has_problem(cluster, 1, ProblemKind::PrimaryUnreachable).await);
+        cluster.wait(30).await;
+        // The readiness probe fails 3 s after the start of the outage, so that must not move.
+        assert_eq!(port_of(cluster, 1).await.outage, outage);
+        assert_eq!(try_ask(&mut old, "INCR id").await.unwrap().item(), 1);
+        assert_eq!(cluster.primary_of(2), Some((0, 1)));
+
+        // A load balancer sends no more clients, so the recovery must not need one.
+        cluster.set_certificate_expired(1, false);
+        cluster.wait(1).await;
+        assert_eq!(port_of(cluster, 1).await.outage, None);
+    });
+}
+
+#[test]
 fn all_nodes_report_an_outage_until_a_fence_passes() {
     with_primary(with_fsync(3), async |cluster| {
         (0..3).for_each(|node| cluster.fill_disk(node));
