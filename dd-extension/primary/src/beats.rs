@@ -19,6 +19,9 @@ use crate::{Closed, POLL_INTERVAL};
 pub(crate) const SERVING: u8 = 0x01;
 /// The beat of a forwarder that is about to close its connections.
 pub(crate) const STOPPING: u8 = 0x02;
+/// Replaces [`SERVING`] if the forwarder's certificate has expired, or is about to. Older primaries
+/// treat both alike.
+pub(crate) const EXPIRING: u8 = 0x03;
 /// Added to an echo on a secure link until the first fence of the term has passed.
 pub(crate) const STARTING: u8 = 0x10;
 /// Added to an echo on a secure link while no majority confirms the primary.
@@ -39,7 +42,7 @@ pub(crate) struct Beats {
 /// A member's latest beat.
 struct Beat {
     at: Instant,
-    is_stopping: bool,
+    byte: u8,
     /// The member's generation. Its next process may be loading its data, or may never beat.
     generation: u64,
     /// For how long the member has been up since. This is counted in reviews, so that a pause of
@@ -64,7 +67,7 @@ impl Beats {
     pub(crate) fn record(&self, store: &Store, node: &NodeId, byte: u8) -> Result<(), Closed> {
         let beat = Beat {
             at: Instant::now(),
-            is_stopping: byte == STOPPING,
+            byte,
             generation: generation_of(store, node)?,
             silence: Duration::ZERO,
         };
@@ -77,7 +80,7 @@ impl Beats {
         self.latest.lock().get(forwarder).is_none_or(|beat| {
             let is_silent =
                 beat.at.elapsed() > MAX_BEAT_AGE && holds!("silent-forwarder-gets-no-jobs");
-            let is_stopping = beat.is_stopping && holds!("stopping-forwarder-gets-no-jobs");
+            let is_stopping = beat.byte == STOPPING && holds!("stopping-forwarder-gets-no-jobs");
             !is_silent && !is_stopping
         })
     }
@@ -120,10 +123,18 @@ impl Beats {
         latest.get(node).is_some_and(|beat| beat.silence >= time)
     }
 
+    /// Returns `true` if a member has said after `time` that it serves, with a valid certificate.
+    pub(crate) fn has_successor_since(&self, time: Instant) -> bool {
+        let latest = self.latest.lock();
+        latest
+            .values()
+            .any(|beat| beat.byte == SERVING && beat.at > time)
+    }
+
     /// Returns a member that has been up for `time` since its last beat, and was not stopping.
     pub(crate) fn behind_broken_link(&self, time: Duration) -> Option<NodeId> {
         let latest = self.latest.lock();
-        let mut serving = latest.iter().filter(|(_, beat)| !beat.is_stopping);
+        let mut serving = latest.iter().filter(|(_, beat)| beat.byte != STOPPING);
         let (node, _) = serving.find(|(_, beat)| beat.silence >= time)?;
         Some(node.clone())
     }

@@ -13,6 +13,10 @@ use tokio::time::Instant;
 
 use crate::{Authenticator, Config, Route};
 
+/// How long a node's certificate must remain valid to be worth a handover. Certificates that were
+/// issued together expire seconds apart.
+const MIN_VALIDITY: Duration = Duration::from_secs(60);
+
 /// Identifies a term, whether or not it is resigned.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TermId(u64, ReplicaId);
@@ -102,7 +106,14 @@ impl Candidate {
     pub(crate) fn has_expired_certificate(&self) -> bool {
         self.authenticator
             .as_ref()
-            .is_some_and(|it| it.has_expired())
+            .is_some_and(|it| it.valid_for().is_zero())
+    }
+
+    /// Returns true if our certificate has expired, or is about to.
+    pub(crate) fn has_expiring_certificate(&self) -> bool {
+        self.authenticator
+            .as_ref()
+            .is_some_and(|it| it.valid_for() < MIN_VALIDITY)
     }
 
     /// Sends new connections to `route`, which leads to the node of `term`. An outage goes on until

@@ -131,7 +131,7 @@ impl<'a> Election<'a> {
     ///
     /// After a resignation, the ends of a broken link let all others go first. If the primary has
     /// failed instead, all links to it are broken, and waiting would only delay the failover. A
-    /// node whose certificate has expired goes after all those, because it can only serve its own
+    /// node whose certificate is expiring goes after all those, because it can only serve its own
     /// clients.
     fn rank(&self, members: &[Member]) -> u32 {
         let last = self.term.as_ref().map(|term| &term.node);
@@ -146,7 +146,7 @@ impl<'a> Election<'a> {
         {
             before += live.clone().count();
         }
-        if self.candidate.has_expired_certificate() {
+        if self.candidate.has_expiring_certificate() {
             before += 2 * live.count();
         }
         u32::try_from(before).unwrap_or(u32::MAX)

@@ -167,12 +167,15 @@ impl Tenure {
         }
     }
 
-    /// Waits until a member is up but its beats don't arrive, or our certificate expires. Then
-    /// drains as for a stop, so that a node which the others can forward to takes over.
+    /// Waits until a member is up but its beats don't arrive, or our certificate has expired and
+    /// a member's has not. Then drains as for a stop, so that a node which the others can forward
+    /// to takes over.
     async fn drain_if_unreachable(&self) -> End {
         let candidate = &self.candidate;
         let silence = HANDOVER_AFTER_PROBES * candidate.config.probe;
         let end = loop {
+            // Only later beats count, because all certificates may have expired together.
+            let expired_at = candidate.has_expired_certificate().then(Instant::now);
             sleep(candidate.config.probe / 2).await;
             let last = *candidate.handed_over_at.lock();
             if last.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
@@ -186,7 +189,9 @@ impl Tenure {
                 let term = TermId::of(&self.term);
                 candidate.broken_link.send_replace(Some(term));
                 break End::BrokenLink(node);
-            } else if candidate.has_expired_certificate() && candidate.config.nodes > 1 {
+            } else if expired_at.is_some_and(|at| self.fences.beats.has_successor_since(at))
+                && candidate.has_expired_certificate()
+            {
                 break End::Expired;
             }
         };

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use dd_primary::{Authenticating, Authenticator, Dial, Distrust, Upstream};
 use dd_store::NodeId;
@@ -40,7 +41,7 @@ pub(crate) struct Names {
 
 impl Names {
     async fn exchange(&self, stream: &mut Box<dyn Upstream>) -> io::Result<NodeId> {
-        if self.has_expired() {
+        if self.valid_for().is_zero() {
             return Err(io::Error::other("the certificate has expired"));
         }
         let own = self.own.as_str().as_bytes();
@@ -77,8 +78,11 @@ impl Authenticator for Names {
         })
     }
 
-    fn has_expired(&self) -> bool {
-        self.has_expired.load(Ordering::Relaxed)
+    fn valid_for(&self) -> Duration {
+        match self.has_expired.load(Ordering::Relaxed) {
+            true => Duration::ZERO,
+            false => Duration::MAX,
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::time::Duration;
 
 use crdt_core::ReplicaId;
 use dd_store::NodeId;
@@ -57,8 +58,8 @@ pub trait Authenticator: Send + Sync {
     /// the result fails once we no longer trust that node.
     fn accept(&self, stream: Box<dyn Upstream>) -> Authenticating<'_, (Box<dyn Upstream>, NodeId)>;
 
-    /// Returns true if other nodes no longer accept our certificate.
-    fn has_expired(&self) -> bool;
+    /// Returns how much longer other nodes accept our certificate.
+    fn valid_for(&self) -> Duration;
 }
 
 /// The two ends of a client's connection.

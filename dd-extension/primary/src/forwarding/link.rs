@@ -18,7 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::header::{DialError, Purpose};
-use crate::beats::{BEAT_INTERVAL, SERVING, STARTING, STOPPING, UNCONFIRMED};
+use crate::beats::{BEAT_INTERVAL, EXPIRING, SERVING, STARTING, STOPPING, UNCONFIRMED};
 use crate::candidate::TermId;
 use crate::{DIAL_TIMEOUT, Primary, QUIET_TIME, Remote, Route};
 
@@ -141,8 +141,13 @@ impl Primary {
     /// Beats without waiting for the echoes, so that a long round trip does not age the beats.
     async fn send_beats(&self, mut primary: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
         loop {
-            let is_stopping = self.link.is_stopping.load(Ordering::SeqCst);
-            let beat = if is_stopping { STOPPING } else { SERVING };
+            let beat = if self.link.is_stopping.load(Ordering::SeqCst) {
+                STOPPING
+            } else if self.candidate.has_expiring_certificate() {
+                EXPIRING
+            } else {
+                SERVING
+            };
             primary.write_u8(beat).await?;
             primary.flush().await?;
             let has_outage = self.candidate.status.lock().outage.is_some();
@@ -165,7 +170,7 @@ impl Primary {
         loop {
             let echo = timeout(patience, primary.read_u8()).await??;
             let beat = echo & !(STARTING | UNCONFIRMED);
-            if beat != SERVING && beat != STOPPING {
+            if !matches!(beat, SERVING | STOPPING | EXPIRING) {
                 // An older primary at its client limit sends an error reply.
                 return Err(io::Error::other("the primary has refused the link"));
             }

@@ -6,7 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use dd_identity::{Identity, PeerName, tls};
 use dd_primary::{Authenticating, Authenticator, Distrust, Upstream};
@@ -120,8 +120,9 @@ impl Authenticator for NodeTls {
         })
     }
 
-    fn has_expired(&self) -> bool {
-        self.0.lock().identities.borrow().valid_until() <= SystemTime::now()
+    fn valid_for(&self) -> Duration {
+        let until = self.0.lock().identities.borrow().valid_until();
+        until.duration_since(SystemTime::now()).unwrap_or_default()
     }
 }
 

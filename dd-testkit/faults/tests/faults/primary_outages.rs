@@ -49,14 +49,13 @@ fn the_first_reconnect_after_a_planned_stop_succeeds() {
 #[test]
 fn a_handover_without_a_successor_holds_new_connections_for_three_seconds() {
     with_primary(Scenario::new(3), async |cluster| {
-        for node in [1, 2] {
-            cluster.stop(node).await;
-            cluster.start_without_primary_port(node);
-            cluster.settle().await;
-        }
+        cluster.stop(1).await;
+        cluster.start_without_primary_port(1);
+        cluster.settle().await;
         let mut client = admitted(cluster, 0).await;
         cluster.set_certificate_expired(0, true);
         next(&mut client).await.unwrap_err();
+        cluster.crash(2);
         // The only candidate goes last, which takes longer.
         let began = Instant::now();
         let mut client = cluster.connect_to_primary_port(0);
@@ -98,6 +97,20 @@ fn a_primary_whose_certificate_has_expired_hands_over_and_campaigns_last() {
         cluster.set_certificate_expired(0, false);
         cluster.wait(2).await;
         assert_eq!(ask(cluster, 0, "INCR id").await.item(), 2);
+    });
+}
+
+#[test]
+fn a_primary_only_hands_over_once_another_certificate_is_valid() {
+    with_primary(Scenario::new(3), async |cluster| {
+        let mut client = admitted(cluster, 1).await;
+        (0..3).for_each(|node| cluster.set_certificate_expired(node, true));
+        cluster.wait(30).await;
+        assert_eq!(try_ask(&mut client, "INCR id").await.unwrap().item(), 1);
+        assert_eq!(cluster.primary_of(2), Some((0, 1)));
+        cluster.set_certificate_expired(2, false);
+        cluster.wait(5).await;
+        assert_eq!(cluster.primary_of(2), Some((2, 2)));
     });
 }
 

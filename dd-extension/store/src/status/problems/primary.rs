@@ -1,6 +1,7 @@
 //! Problems that keep the primary port from serving clients.
 
 use super::{Diagnosis, ProblemKind};
+use crate::CertificateState;
 use crate::state::diagnostics::PrimaryOutage;
 
 impl Diagnosis<'_> {
@@ -28,9 +29,16 @@ impl Diagnosis<'_> {
                 "More than half of the nodes need a disk that is neither full nor stalled. If the \
                  disks work, the nodes are overloaded, or busy with a very large command"
             }
+            PrimaryOutage::Unreachable(_)
+                if self.status.certificate == Some(CertificateState::Over) =>
+            {
+                "Renew this node's certificate, and the primary's if that has expired too. Restart \
+                 no node before that, because only the existing connections still work"
+            }
             PrimaryOutage::Unreachable(_) => {
                 "If the primary is running, let the nodes reach each other's --redis-primary port \
-                 over TCP, at the IP addresses that they use for the cluster"
+                 over TCP, at the IP addresses that they use for the cluster. If the error is about \
+                 a certificate, check the certificates and the clocks of both nodes"
             }
         };
         let (kind, text) = match outage {
