@@ -298,3 +298,15 @@ fn compaction_waits_while_a_second_copy_is_staged() {
         assert_ne!(files(), before);
     });
 }
+
+#[test]
+fn the_subscriber_counts_of_an_older_member_are_not_relied_on() {
+    for is_old in [false, true] {
+        simulate(async |machine| {
+            machine.tap("a").lock().hides_subscriber_counts = is_old;
+            let [a, _b] = machine.listed(["a", "b"], StoreConfig::default()).await;
+            sleep(SECOND).await;
+            assert_eq!(a.store.by_bytes().knows_all_subscribers(), !is_old);
+        });
+    }
+}

@@ -17,6 +17,8 @@ const FEATURES: u8 = 13;
 const KNOWS_TERM: (usize, u8) = (12, 0x20);
 /// The same for forwarding over TLS.
 const FORWARDS_SECURELY: (usize, u8) = (12, 0x10);
+/// The same for publishing subscriber counts in a full store.
+const COUNTS_SUBSCRIBERS: (usize, u8) = (12, 0x08);
 
 /// The settings and observations of one node's transport.
 #[derive(Debug, Default)]
@@ -29,6 +31,8 @@ pub(crate) struct Tap {
     pub(crate) hides_term_support: bool,
     /// The same for a version that forwards in plain text.
     pub(crate) hides_secure_forwarding: bool,
+    /// The same for a version that does not count subscribers in a full store.
+    pub(crate) hides_subscriber_counts: bool,
     /// The nodes that the store has stopped dialling.
     pub(crate) forgotten: Vec<NodeId>,
     /// The most frames that the store has sent without checking for input.
@@ -90,6 +94,7 @@ impl Transport for Tapped {
             for (hides, (byte, bit)) in [
                 (tap.hides_term_support, KNOWS_TERM),
                 (tap.hides_secure_forwarding, FORWARDS_SECURELY),
+                (tap.hides_subscriber_counts, COUNTS_SUBSCRIBERS),
             ] {
                 if hides && frame[1] == FEATURES {
                     let mut bytes = frame.to_vec();

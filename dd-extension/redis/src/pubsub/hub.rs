@@ -23,6 +23,8 @@ pub(crate) struct PubSub {
     horizon: Arc<ExpiryHorizon>,
     pub(crate) channels: Arc<Channels>,
     pub(crate) message_quota: MessageQuota,
+    /// The number of messages that were not stored for other nodes, for lack of room.
+    pub(crate) unrelayed: AtomicU64,
     events: Arc<Events>,
     last_message: AtomicU64,
     tasks: Mutex<PubSubTasks>,
@@ -66,6 +68,7 @@ impl PubSub {
             horizon: Arc::clone(horizon),
             channels: Arc::new(Channels::new(memory.clone())),
             message_quota: MessageQuota::default(),
+            unrelayed: AtomicU64::new(0),
             events: Arc::default(),
             last_message: AtomicU64::new(0),
             tasks: Mutex::new(PubSubTasks {
@@ -86,6 +89,10 @@ impl PubSub {
             let events = (take(&mut effects.events), take(&mut effects.written));
             self.events
                 .publish(events, self.enabled_events(), &self.channels);
+        }
+        if effects.unrelayed > 0 {
+            self.unrelayed
+                .fetch_add(effects.unrelayed, Ordering::Relaxed);
         }
         for (channel, text) in &effects.messages {
             self.channels.deliver(channel, text);

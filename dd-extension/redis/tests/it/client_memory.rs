@@ -11,7 +11,8 @@ use dd_store::host::{Host, inherit};
 use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;
 use tokio::io::{
-    AsyncBufReadExt, AsyncWriteExt, BufReader, DuplexStream, copy_bidirectional, duplex,
+    AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, copy_bidirectional,
+    duplex,
 };
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{Sender, channel};
@@ -100,6 +101,27 @@ impl Node {
             address,
             _running: (cluster, dd),
         }
+    }
+
+    /// Starts two nodes that each know of a subscriber to `news` on the other, so that they have to
+    /// store its messages. Also returns those subscribers.
+    async fn with_subscribers(limit: usize) -> ([Self; 2], [DuplexStream; 2]) {
+        let nodes = Self::cluster(["a", "b"], limit).await;
+        let subscribe = b"SUBSCRIBE news\r\n";
+        let subscribers = [
+            nodes[0].stalled(subscribe).await,
+            nodes[1].stalled(subscribe).await,
+        ];
+        for node in &nodes {
+            let mut count = String::new();
+            while !count.ends_with(":2\r\n+OK\r\n") {
+                sleep(Duration::from_millis(5)).await;
+                count.clear();
+                let mut client = node.stalled(b"PUBSUB NUMSUB news\r\nQUIT\r\n").await;
+                client.read_to_string(&mut count).await.unwrap();
+            }
+        }
+        (nodes, subscribers)
     }
 
     fn connect(&self) -> Client {
@@ -469,9 +491,9 @@ fn publish_until_full(client: &mut Client) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_messages_of_all_nodes_share_a_tenth_of_the_limit() {
-    let nodes = Node::cluster(["a", "b"], 10 * MB).await;
+    let (nodes, _subscribers) = Node::with_subscribers(10 * MB).await;
     let [mut a, mut b] = nodes.each_ref().map(Node::connect);
-    (0..50).for_each(|_| assert_eq!(publish(&mut a, 10 * KB), ":0"));
+    (0..50).for_each(|_| assert_eq!(publish(&mut a, 10 * KB), ":2"));
     assert_eq!(a.ask("WAIT 1 50000"), ":1");
     let accepted = publish_until_full(&mut b);
     assert!((400 * KB..=500 * KB).contains(&accepted), "{accepted}");
@@ -494,7 +516,7 @@ async fn publish_until_refused(node: &Node, len: usize) -> (usize, String) {
         stream.write_all(&command).await.unwrap();
         let mut reply = String::new();
         stream.read_line(&mut reply).await.unwrap();
-        if reply != ":0\r\n" {
+        if reply != ":2\r\n" {
             return (accepted, reply);
         }
         sleep(Duration::from_millis(1)).await;
@@ -506,7 +528,7 @@ async fn publish_until_refused(node: &Node, len: usize) -> (usize, String) {
 #[tokio::test(start_paused = true)]
 async fn the_rate_that_a_refusal_names_fits() {
     for len in [100, 400, 4 * KB] {
-        let nodes = Node::cluster(["a", "b"], 2 * MB).await;
+        let (nodes, _subscribers) = Node::with_subscribers(2 * MB).await;
         let (accepted, refusal) = publish_until_refused(&nodes[0], len).await;
         let number_before = |unit: &str| -> usize {
             let (text, _) = refusal.split_once(unit).unwrap();
@@ -546,7 +568,7 @@ async fn the_tables_of_cursors_and_read_positions_shrink_with_the_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_do_not_take_a_nearly_full_cluster_over_its_limit() {
-    let nodes = Node::cluster(["a", "b"], 4 * MB).await;
+    let (nodes, _subscribers) = Node::with_subscribers(4 * MB).await;
     let mut clients = nodes.each_ref().map(Node::connect);
     assert_eq!(set(&mut clients[0], "filler", 3800 * KB), "+OK");
     assert_eq!(clients[0].ask("WAIT 1 50000"), ":1");
@@ -562,7 +584,7 @@ async fn messages_do_not_take_a_nearly_full_cluster_over_its_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_publish_rolls_back_its_script() {
-    let nodes = Node::cluster(["a", "b"], MB).await;
+    let (nodes, _subscribers) = Node::with_subscribers(MB).await;
     let mut client = nodes[0].connect();
     assert_eq!(client.ask("RPUSH jobs job"), ":1");
     let script = b"redis.call('LPOP', 'jobs') redis.call('PUBLISH', 'news', ARGV[1])";

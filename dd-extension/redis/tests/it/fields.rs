@@ -41,7 +41,7 @@ const OMITTED_INFO: [&str; 6] = [
 const LINUX_INFO: &str = "total_system_memory* used_memory_rss* used_cpu_*";
 /// Fields that Redis 7.0 lacks.
 const OWN_INFO: &str = "node pubsub_clients used_memory_indexes* maxmemory_rss* uncoordinated_* \
-    syncing syncs_started";
+    syncing syncs_started pubsub_unrelayed_messages";
 
 const OMITTED_CONFIG: [&str; 5] = [
     // The process, its files and its sockets.

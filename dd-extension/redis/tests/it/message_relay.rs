@@ -119,3 +119,21 @@ async fn messages_are_not_repeated_when_their_expired_key_reappears() {
     let second = subscriber.run(Client::reply).await;
     assert!(second.contains("m2"), "{second}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_replica_may_have_subscribers_that_no_member_knows() {
+    let [a, b, _c] = Served::three().await;
+    let wait_for = async |expected| {
+        let poll = async {
+            while a.store.by_bytes().knows_all_subscribers() != expected {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), poll)
+            .await
+            .unwrap();
+    };
+    wait_for(true).await;
+    let _reader = b.reader().await;
+    wait_for(false).await;
+}

@@ -24,7 +24,8 @@ use crate::core::Core;
 use crate::core::health::Damage;
 use crate::core::peer::control_queue::ControlFrame;
 use crate::core::peer::{
-    ACCEPTS_LOGS, APP_FEATURE, FEATURES, FED, FORWARDS_SECURELY, KNOWS_TERM, Peer, Process, READS,
+    ACCEPTS_LOGS, APP_FEATURE, COUNTS_SUBSCRIBERS, FEATURES, FED, FORWARDS_SECURELY, KNOWS_TERM,
+    Peer, Process, READS,
 };
 use crate::core::peers::{Mark, Peers};
 use crate::core::regions::Regions;
@@ -77,7 +78,7 @@ impl Role {
             false => features,
         };
         match peers.advertises_app_feature {
-            true => features | APP_FEATURE | KNOWS_TERM | FORWARDS_SECURELY,
+            true => features | APP_FEATURE | KNOWS_TERM | FORWARDS_SECURELY | COUNTS_SUBSCRIBERS,
             false => features,
         }
     }

@@ -27,6 +27,7 @@ mod registry;
 mod restarts;
 mod rolling_restart;
 mod saturated_link;
+mod shared_memory;
 mod stale_nodes;
 mod web;
 

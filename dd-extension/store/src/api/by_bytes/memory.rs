@@ -101,6 +101,12 @@ impl ByteStore {
         Some(self.0.inner.memory.in_use())
     }
 
+    /// Returns an estimate of the bytes that eviction can free. This has no stable API.
+    #[doc(hidden)]
+    pub fn evictable_bytes(&self) -> u64 {
+        self.0.inner.memory.evictable()
+    }
+
     /// Returns the memory limit in bytes, if there is one.
     pub fn memory_limit(&self) -> Option<u64> {
         self.0.inner.memory.limit()

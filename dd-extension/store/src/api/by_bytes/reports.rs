@@ -1,7 +1,7 @@
 //! What the store tells a server about the node, and what a server adds to the store's status.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use dd_gossip::{Database, Member, MemberState};
@@ -18,6 +18,15 @@ impl ByteStore {
     /// Returns whether this is the only node in the cluster.
     pub fn is_alone(&self) -> bool {
         self.0.inner.replica.blocking_read().is_alone()
+    }
+
+    /// Returns whether the stored subscriber counts cover all nodes. Read replicas can't write
+    /// theirs. This takes no replica lock, and has no stable API.
+    #[doc(hidden)]
+    pub fn knows_all_subscribers(&self) -> bool {
+        let membership = &self.0.inner.membership;
+        membership.all_count_subscribers.load(Ordering::Relaxed)
+            && membership.readers.lock().is_empty()
     }
 
     /// Returns the number of other nodes in the cluster.

@@ -1,0 +1,89 @@
+//! Caches, queues and messages that share the memory of one cluster.
+
+use dd_fault_test::{Connection, Scenario, Script, Value};
+
+use crate::primary::{next, try_ask};
+
+const LIMIT: u64 = 2_000_000;
+
+fn with_cache() -> Scenario {
+    Scenario::new(3)
+        .memory_limit(LIMIT)
+        .configure(|config| config.cache = &[(0, "page:")])
+}
+
+/// Writes more than [`LIMIT`] under `prefix`, unless the store refuses it.
+async fn fill(cluster: &Script, prefix: &str) {
+    let value = "x".repeat(10_000);
+    for number in 0..250 {
+        cluster
+            .try_call(0, &format!("SET {prefix}{number} {value}"))
+            .await;
+    }
+    cluster.wait(1).await;
+}
+
+async fn subscriber(cluster: &Script, node: usize, command: &str) -> Connection {
+    let mut client = cluster.connect_client(node);
+    try_ask(&mut client, command)
+        .await
+        .expect("the node replies");
+    cluster.wait(1).await;
+    client
+}
+
+async fn is_refused(cluster: &Script, command: &str) -> bool {
+    matches!(cluster.try_call(0, command).await, Value::Error(it) if it.starts_with("OOM"))
+}
+
+#[test]
+fn a_full_cache_leaves_messages_their_whole_quota() {
+    with_cache().run(async |cluster| {
+        let mut remote = subscriber(cluster, 1, "SUBSCRIBE news").await;
+        fill(cluster, "page:").await;
+        let text = "x".repeat(10_000);
+        for _ in 0..16 {
+            cluster.call(0, &format!("PUBLISH news {text}")).await;
+            assert_eq!(next(&mut remote).await.unwrap().array()[2].text(), text);
+        }
+    });
+}
+
+#[test]
+fn a_full_store_only_refuses_a_message_that_somebody_could_miss() {
+    with_cache().run(async |cluster| {
+        cluster.call(0, "SET lock mine").await;
+        fill(cluster, "job:").await;
+        assert!(is_refused(cluster, "SET key value").await);
+        let mut local = subscriber(cluster, 0, "SUBSCRIBE unlocked").await;
+        let unlock = "EVAL redis.call('del','lock')redis.call('publish','unlocked','lock') 0";
+        cluster.call(0, unlock).await;
+        assert_eq!(next(&mut local).await.unwrap().array()[2].text(), "lock");
+        assert_eq!(cluster.call(0, "EXISTS lock").await.item(), 0);
+        let info = cluster.call(0, "INFO stats").await;
+        assert!(info.text().contains("pubsub_unrelayed_messages:1\r"));
+
+        for (subscribe, publish) in [
+            ("SUBSCRIBE news", "PUBLISH news 1"),
+            ("PSUBSCRIBE n*", "PUBLISH news 1"),
+            ("SSUBSCRIBE news", "SPUBLISH news 1"),
+        ] {
+            let remote = subscriber(cluster, 1, subscribe).await;
+            assert!(is_refused(cluster, publish).await, "{subscribe}");
+            drop(remote);
+            cluster.wait(1).await;
+            assert!(!is_refused(cluster, publish).await, "{subscribe}");
+        }
+
+        let _remote = subscriber(cluster, 2, "SUBSCRIBE news").await;
+        cluster.isolate(&[2]);
+        cluster.wait(20).await;
+        assert!(is_refused(cluster, "PUBLISH other 1").await);
+        // The others have deleted the counts of node 2, which has to restore them.
+        cluster.heal();
+        cluster.wait(10).await;
+        assert!(is_refused(cluster, "PUBLISH news 1").await);
+        assert!(!is_refused(cluster, "PUBLISH other 1").await);
+        cluster.call(0, "FLUSHALL").await;
+    });
+}
