@@ -55,9 +55,13 @@ impl Served {
     }
 
     async fn within(cluster: &Cluster, max_memory: MaxMemory) -> Self {
-        let dd = DistributedData::new();
         let mut config = StoreConfig::default();
         config.max_memory = Some(max_memory);
+        Self::with_config(cluster, config).await
+    }
+
+    async fn with_config(cluster: &Cluster, config: StoreConfig) -> Self {
+        let dd = DistributedData::new();
         let store = dd.start(cluster, config).await.unwrap();
         let page = StatusPage::serve(store.clone(), LOOPBACK).await.unwrap();
         Self { dd, store, page }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::read_to_string;
 use std::path::Path;
 
-use dd_extension::{Cluster, ClusterConfig, Identity};
+use dd_extension::{Cluster, ClusterConfig, Identity, MaxMemory, StoreConfig};
 use tokio::time::timeout;
 
 use crate::{LOOPBACK, Served, TIMEOUT};
@@ -31,7 +31,7 @@ fn without_histogram_suffix(name: &str) -> &str {
     }
 }
 
-/// Returns the metrics of a node that has a peer in another region, a data directory and a
+/// Returns the metrics of a cache that has a peer in another region, a data directory and a
 /// certificate.
 async fn served() -> String {
     let folder = tempfile::tempdir().unwrap();
@@ -44,7 +44,10 @@ async fn served() -> String {
     let seed = first.local_addr().unwrap().to_string();
     let _a = Served::over(&first).await;
     let second = within("b", "west").seed(&seed).data(folder.path());
-    let b = Served::over(&Cluster::join(second).await.unwrap()).await;
+    let mut cache = StoreConfig::default();
+    cache.max_memory = Some(MaxMemory::new(1 << 40));
+    cache.evict = &["page:"];
+    let b = Served::with_config(&Cluster::join(second).await.unwrap(), cache).await;
     timeout(TIMEOUT, b.store.ready()).await.unwrap().unwrap();
     b.store.persisted().await.unwrap();
     b.store.backup_to(std::io::sink()).await.unwrap();

@@ -153,11 +153,13 @@ pub enum ProblemKind {
     TypeMismatch,
     /// The runtime has not run the store's task for several seconds, so nothing is replicated.
     DriverStalled,
+    /// This node's process was short of memory, so it evicts more keys than usual for now.
+    CacheReduced,
 }
 
 impl ProblemKind {
     /// All kinds, from most to least urgent.
-    pub(crate) const ALL: [Self; 60] = [
+    pub(crate) const ALL: [Self; 61] = [
         Self::DriverStalled,
         Self::Diverged,
         Self::ForeignData,
@@ -213,6 +215,7 @@ impl ProblemKind {
         Self::TwoSecrets,
         Self::PermitsDropped,
         Self::RemovedMemberAwaited,
+        Self::CacheReduced,
         Self::CatchingUp,
         Self::StoodStill,
         Self::Suspect,

@@ -84,6 +84,7 @@ impl StoreStatus {
             out_of_memory_since: store.memory.out_since(),
             can_evict: store.memory.can_evict(),
             memory_evictable: store.memory.evictable(),
+            eviction_target: store.memory.eviction_target(),
             evict: store.memory.evict,
             cache: store.memory.cache,
             expired_values_kept: locked.expired_values_kept,

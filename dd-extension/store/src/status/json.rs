@@ -219,6 +219,7 @@ fn memory_section(status: &StoreStatus) -> Value {
         "evict": status.evict,
         "cache": status.cache.iter().map(cache).collect::<Value>(),
         "evictable_bytes": status.memory_evictable,
+        "target_bytes": status.eviction_target,
     });
     json!({
         "memory_bytes": status.memory,

@@ -292,6 +292,11 @@ impl Families {
             "Ceiling on the resident memory of the process, in bytes",
             status.memory_ceiling.map(|bytes| ([], bytes)),
         );
+        self.gauge(
+            "dd_eviction_target_bytes",
+            "Size of the stored data above which this node evicts keys, in bytes",
+            status.eviction_target.map(|bytes| ([], bytes)),
+        );
         self.counter(
             "dd_evicted_keys",
             "Keys that this node evicted to stay below its memory limit",

@@ -186,6 +186,9 @@ pub struct StoreStatus {
     pub can_evict: bool,
     /// An estimate of the part of [`memory_in_use`](Self::memory_in_use) that can be evicted.
     pub memory_evictable: u64,
+    /// The size of the data in bytes above which this node evicts, or `None` if it is no cache.
+    /// This is 90 % of the limit, unless the process is short of memory.
+    pub eviction_target: Option<u64>,
     /// This node's [`StoreConfig::evict`](crate::StoreConfig::evict).
     pub evict: &'static [&'static str],
     /// This node's [`StoreConfig::cache`](crate::StoreConfig::cache).

@@ -1,8 +1,9 @@
 //! Caches, queues and messages that share the memory of one cluster.
 
 use dd_fault_test::{Connection, Scenario, Script, Value};
+use dd_store::{MaxMemory, ProblemKind};
 
-use crate::primary::{next, try_ask};
+use crate::primary::{has_problem, next, try_ask};
 
 const LIMIT: u64 = 2_000_000;
 
@@ -85,5 +86,27 @@ fn a_full_store_only_refuses_a_message_that_somebody_could_miss() {
         assert!(is_refused(cluster, "PUBLISH news 1").await);
         assert!(!is_refused(cluster, "PUBLISH other 1").await);
         cluster.call(0, "FLUSHALL").await;
+    });
+}
+
+#[test]
+fn a_reduced_cache_is_reported_and_regrows_within_seconds() {
+    with_cache().run(async |cluster| {
+        cluster.stop(0).await;
+        cluster.set_max_memory(0, MaxMemory::new(LIMIT).with_ceiling(2 * LIMIT));
+        cluster.start(0);
+        cluster.until_ready(0).await;
+        fill(cluster, "page:").await;
+        for (resident, target) in [(82, 50), (60, 90)] {
+            cluster.set_resident_bytes(0, 2 * LIMIT / 100 * resident);
+            cluster.wait(6).await;
+            let info = cluster.call(0, "INFO memory").await;
+            let expected = format!("eviction_target:{}\r", LIMIT / 100 * target);
+            assert!(info.text().contains(&expected), "{info:?}");
+            assert_eq!(
+                has_problem(cluster, 0, ProblemKind::CacheReduced).await,
+                target < 90
+            );
+        }
     });
 }

@@ -107,6 +107,13 @@ impl ByteStore {
         self.0.inner.memory.evictable()
     }
 
+    /// Returns [`StoreStatus::eviction_target`](crate::StoreStatus::eviction_target). This has no
+    /// stable API.
+    #[doc(hidden)]
+    pub fn eviction_target(&self) -> Option<u64> {
+        self.0.inner.memory.eviction_target()
+    }
+
     /// Returns the memory limit in bytes, if there is one.
     pub fn memory_limit(&self) -> Option<u64> {
         self.0.inner.memory.limit()

@@ -244,6 +244,13 @@ impl Memory {
         self.evictable.load(Ordering::Relaxed)
     }
 
+    /// Returns the size of the data in bytes above which this node evicts, if it is a cache.
+    pub(crate) fn eviction_target(&self) -> Option<u64> {
+        let is_cache = !self.evict.is_empty() || !self.cache.is_empty();
+        let limit = self.limit().filter(|_| is_cache && !self.is_reader)?;
+        Some(limit / 100 * self.state.lock().policy.target_percent())
+    }
+
     /// Records the size of the stored data. Call this before releasing the lock after a write.
     pub(crate) fn record_data(&self, replica: &Replica) {
         self.data.store(replica.data_bytes(), Ordering::Relaxed);

@@ -41,7 +41,7 @@ pub(super) const HYSTERESIS_PERCENT: u64 = 5;
 /// If the data that can't be evicted exceeds this, the node warns that its memory is low.
 pub(crate) const LOW_PERCENT: u64 = 80;
 /// The normal eviction target. Above it, evictions run in long steps.
-const EVICTION_PERCENT: u64 = 90;
+pub(crate) const EVICTION_PERCENT: u64 = 90;
 /// The lowest eviction target, unless a transfer needs room.
 const MIN_EVICTION_PERCENT: u64 = 50;
 /// A full store accepts writes again at this level. Otherwise the level would flap with each
@@ -104,10 +104,12 @@ const COMMIT_GROWTH: u64 = 2;
 pub(super) const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
 /// Minimum interval between the extra disk commits of a node that is out of memory.
 pub(super) const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
-/// Time between two steps down of the eviction target, of one percentage point each.
+/// Time between two steps of the eviction target, of one percentage point each.
 const SHRINK_INTERVAL: Duration = Duration::from_millis(100);
-/// Time between two steps back up.
+/// Time between two steps back up, while the process is large or a transfer needs the room.
 const REGROW_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a halved cache waits for the next attempt of the transfer before it regrows quickly.
+const TRANSFER_RETRY_TIME: Duration = Duration::from_secs(10);
 /// How long after a local client tried to write the node still needs room.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that local changes wait for transfers to peers, unless memory is critical. A slow
@@ -342,6 +344,8 @@ struct History {
     shrunk_by: u64,
     resized_at: Time,
     resident_at_resize: u64,
+    /// Until when a transfer that did not fit may start over.
+    expects_transfer_until: Time,
     written_at: Option<Time>,
     /// Since when transfers to peers have been in progress while memory was short.
     sending_since: Option<Time>,
@@ -424,15 +428,20 @@ impl Policy {
                 ceiling.saturating_sub(overhead - overhead % OVERHEAD_STEP.of(ceiling).max(1))
             }),
             recheck_after: if pauses_removals
-                || readings.can_evict && readings.reaches(SHRINK_PERCENT)
+                || readings.can_evict && (readings.reaches(SHRINK_PERCENT) || history.shrunk_by > 0)
             {
                 Some(SHRINK_INTERVAL)
             } else {
-                let regrows = readings.can_evict && history.shrunk_by > 0;
-                (level == Level::Out || is_critical || regrows).then_some(POLL_INTERVAL)
+                (level == Level::Out || is_critical).then_some(POLL_INTERVAL)
             },
             history,
         }
+    }
+
+    /// Returns [`eviction_percent`](Self::eviction_percent) as it is while evictions don't wait for
+    /// a snapshot or a peer.
+    pub(crate) fn target_percent(&self) -> u64 {
+        EVICTION_PERCENT - self.history.shrunk_by
     }
 
     /// Returns the part of this policy that the replica carries out, given the node's `limit`.
@@ -578,10 +587,17 @@ impl History {
     fn halve_cache(&mut self, now: Time) {
         self.shrunk_by += (EVICTION_PERCENT - self.shrunk_by) / 2;
         self.resized_at = now;
+        self.expects_transfer_until = now + TRANSFER_RETRY_TIME;
     }
 
-    /// Lowers the eviction target quickly while the process is large, and restores it slowly.
+    /// Lowers the eviction target quickly while the process is large. Restores it as quickly once
+    /// there is room, and otherwise slowly.
     fn resize_cache(&mut self, now: Time, readings: &Readings) {
+        // A cache that was halved for a transfer has to stay small until that has succeeded.
+        let has_transfer = readings.snapshots.is_sending
+            || readings.staged.is_some()
+            || readings.cannot_catch_up
+            || now < self.expects_transfer_until;
         // A staged transfer is gone once it is committed, and can't use the memory of evicted keys
         // until then. `judge_reconciliation` makes room for one that does not fit.
         let readings = readings.without_staged();
@@ -589,7 +605,8 @@ impl History {
         // has stopped, the cache may as well fill them.
         let shrinks = readings.reaches(RESERVABLE_PERCENT)
             || readings.reaches(SHRINK_PERCENT) && readings.resident > self.resident_at_resize;
-        let interval = if shrinks {
+        let has_room = !has_transfer && !readings.reaches(SHRINK_PERCENT);
+        let interval = if shrinks || has_room {
             SHRINK_INTERVAL
         } else {
             REGROW_INTERVAL

@@ -65,6 +65,7 @@ impl StoreStatus {
         diagnosis.check_memory_ceiling();
         diagnosis.check_room_to_catch_up();
         diagnosis.check_raised_memory_limit();
+        diagnosis.check_eviction_target();
         diagnosis.check_secret_files();
         diagnosis.check_lag();
         diagnosis.check_expired_values();

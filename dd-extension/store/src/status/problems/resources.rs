@@ -9,7 +9,7 @@ use super::departures::explain_awaited;
 use super::{Diagnosis, ProblemKind, format_duration};
 use crate::CertificateState;
 use crate::api::Store;
-use crate::state::memory::policy::{LOW_PERCENT, MAX_DATA_IN_CEILING};
+use crate::state::memory::policy::{EVICTION_PERCENT, LOW_PERCENT, MAX_DATA_IN_CEILING};
 
 /// How long the deletion of data files by another program stays in the problem list. The cause may
 /// be a cleanup job that runs again the next day.
@@ -95,6 +95,22 @@ impl Diagnosis<'_> {
                 Restart the node with more memory, or after reducing the data";
             let problem = self.report(ProblemKind::MemoryLimitRaised, text, remedy);
             problem.node = Some(local.clone());
+        }
+    }
+
+    pub(super) fn check_eviction_target(&mut self) {
+        let (status, local) = (self.status, self.local());
+        if let (Some(target), Some(limit)) = (status.eviction_target, status.memory_limit)
+            && target < limit / 100 * EVICTION_PERCENT
+        {
+            let [target, limit] = [target, limit].map(|bytes| bytes / 1_000_000);
+            let text = format!(
+                "{local} evicts keys above {target} MB of its {limit} MB memory limit, because its \
+                 process came close to its memory ceiling"
+            );
+            let remedy = "The cache regrows once there is room. If this lasts, look for a queue \
+                backlog or a slow member, or give the nodes more memory";
+            self.report(ProblemKind::CacheReduced, text, remedy).node = Some(local.clone());
         }
     }
 

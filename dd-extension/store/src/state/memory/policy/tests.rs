@@ -174,15 +174,25 @@ fn pressure_and_a_full_store_end_below_their_thresholds() {
 }
 
 #[test]
-fn a_cache_shrinks_quickly_and_regrows_slowly() {
+fn a_cache_shrinks_and_regrows_quickly_except_during_transfers() {
     let mut run = Run::default();
     assert_eq!(run.hold(cache(90, 80), 1000).eviction_percent, 80);
     assert_eq!(run.hold(cache(90, 80), 60_000).eviction_percent, 50);
     assert_eq!(run.hold(cache(50, 85).sending(), 3000).eviction_percent, 90);
     assert_eq!(run.step(cache(50, 80).compacting()).eviction_percent, 90);
     assert_eq!(run.step(cache(50, 60)).eviction_percent, 51);
-    assert_eq!(run.hold(cache(50, 60), 50_000).eviction_percent, 61);
+    assert_eq!(run.hold(cache(50, 60), 1000).eviction_percent, 61);
+    let sending = cache(50, 60).sending();
+    assert_eq!(run.hold(sending, 50_000).eviction_percent, 71);
     assert_eq!(run.hold(cache(50, 60), 300_000).eviction_percent, 90);
+}
+
+#[test]
+fn a_halved_cache_stays_small_between_two_attempts_of_a_transfer() {
+    let mut run = Run::default();
+    assert_eq!(run.step(cache(90, 95).staging(40)).target_percent(), 45);
+    assert_eq!(run.hold(cache(45, 50), 9000).target_percent(), 46);
+    assert_eq!(run.hold(cache(45, 50), 6000).target_percent(), 90);
 }
 
 #[test]
@@ -202,7 +212,7 @@ fn a_cache_only_shrinks_while_its_peers_keep_up() {
     let readings = [behind, cache(90, 60).sending(), cache(90, 60)];
     assert_eq!(
         readings.map(|it| run.step(it).eviction_percent),
-        [90, 80, 80]
+        [90, 81, 82]
     );
 }
 
