@@ -2,6 +2,7 @@
 
 mod accept;
 mod accepted;
+mod backlog;
 mod backpressure;
 mod client_io;
 mod client_limit;

@@ -20,6 +20,10 @@ pub(crate) struct BufferShare<'a> {
 }
 
 impl BufferLimit {
+    pub(crate) fn total(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn share(&self) -> BufferShare<'_> {
         BufferShare { all: self, held: 0 }
     }

@@ -18,7 +18,7 @@ mod login;
 pub(crate) mod monitors;
 pub(crate) mod session;
 pub(crate) mod shared;
-mod shedding;
+pub(crate) mod shedding;
 pub(crate) mod slow_log;
 pub(crate) mod stalls;
 pub(crate) mod stats;

@@ -30,7 +30,7 @@ const MAX_SPARED_BYTES: usize = 128 * 1024;
 const STALLED_CHECKS: usize = 5;
 /// Percentage of the memory limit that the output of such clients may take in a shrinking cache. A
 /// full cache is often close to shrinking by itself, and a few replies don't matter.
-const MAX_STALLED_PERCENT: u64 = 10;
+pub(crate) const MAX_STALLED_PERCENT: u64 = 10;
 
 impl Shared {
     /// Keeps the cached indexes within their limit, and evicts clients whenever memory is critical.

@@ -31,7 +31,7 @@ const NO_ROOM: &str = "-OOM this node has too little free memory";
 const TOO_MUCH_DATA: &str = "-OOM command not allowed when it would take used memory past";
 const MESSAGES_FULL: &str = "-OOM the messages of the last 15 seconds";
 
-struct Node {
+pub(crate) struct Node {
     host: Arc<SimHost>,
     store: Store,
     incoming: Sender<DuplexStream>,
@@ -40,7 +40,7 @@ struct Node {
 }
 
 impl Node {
-    async fn alone(limit: usize) -> Self {
+    pub(crate) async fn alone(limit: usize) -> Self {
         let [node] = Self::cluster(["a"], limit).await;
         node
     }
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// Connects a client that sends `commands` and never reads.
-    async fn stalled(&self, commands: &[u8]) -> DuplexStream {
+    pub(crate) async fn stalled(&self, commands: &[u8]) -> DuplexStream {
         let (mut near, far) = duplex(KB);
         self.incoming.send(far).await.unwrap();
         near.write_all(commands).await.unwrap();

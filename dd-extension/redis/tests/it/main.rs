@@ -44,5 +44,6 @@ mod stream_upgrade;
 mod streams;
 mod throttle;
 mod tracking;
+mod unread_replies;
 mod users;
 mod valkey;
