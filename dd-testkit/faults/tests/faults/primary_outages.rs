@@ -206,6 +206,28 @@ fn a_primary_resigns_when_a_large_write_stalls_or_takes_over_a_minute() {
 }
 
 #[test]
+fn a_successor_shows_part_of_an_interrupted_command_unless_it_was_in_multi() {
+    let push = format!("RPUSH jobs{}", format!(" {}", "x".repeat(200)).repeat(8000));
+    for (commands, expected) in [(format!("MULTI\n{push}\nEXEC"), 0..1), (push, 1..8000)] {
+        with_primary(with_fsync(3), async |cluster| {
+            cluster.throttle(0, 1, 125_000);
+            cluster.throttle(0, 2, 125_000);
+            let mut client = admitted(cluster, 0).await;
+            client.send(&commands).await.unwrap();
+            cluster.wait(4).await;
+            cluster.crash(0);
+            cluster.wait(15).await;
+            let shown = ask(cluster, 1, "LLEN jobs").await.item();
+            assert!(expected.contains(&shown), "{shown}");
+            cluster.heal();
+            cluster.start(0);
+            cluster.settle().await;
+            assert_eq!(ask(cluster, 1, "LLEN jobs").await.item(), 8000);
+        });
+    }
+}
+
+#[test]
 fn a_disk_that_stays_slow_is_reported() {
     with_primary(with_fsync(3), async |cluster| {
         cluster.slow_down_disk(2);
