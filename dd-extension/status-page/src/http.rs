@@ -459,10 +459,10 @@ impl Server {
         let uri = request.uri();
         let query = uri.query().unwrap_or_default();
         let accept = request.headers().get(header::ACCEPT);
-        // `/healthz` must respond even while the replica is locked for a long time. The other
+        // The probes must respond even while the replica is locked for a long time. The other
         // endpoints take that lock, so they wait for a permit first.
         let _permit = match uri.path() {
-            "/healthz" => None,
+            "/healthz" | "/readyz" => None,
             _ => Some(self.store.by_bytes().write_permit().await),
         };
         routes::reply(&self.store, self.paths, uri.path(), query, accept)

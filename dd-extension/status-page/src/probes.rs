@@ -1,4 +1,4 @@
-//! The liveness and readiness probes, `/healthz` and `/readyz`.
+//! The liveness and readiness probes, `/healthz` and `/readyz`. They take no replica lock.
 
 use hyper::StatusCode;
 
@@ -28,12 +28,7 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
     let needed = number(query, "peers", "a number of members")?;
     let needs_primary = number(query, "primary", "0 or 1")?.is_some_and(|it| it > 0);
     if let Some(needed @ 1..) = needed.filter(|_| store.is_ready()) {
-        let status = store.status()?;
-        let connected = status.replica.peers.iter().filter(|peer| {
-            let mut members = status.members.iter();
-            peer.up && members.any(|member| member.node == peer.node && member.state.is_member())
-        });
-        let connected = connected.count() as u64;
+        let connected = store.by_bytes().last_connected_members() as u64;
         if connected < needed {
             let why = format!(
                 "this node is connected to {connected} other members, and {needed} are required: \
@@ -43,7 +38,7 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
         }
     }
     if store.is_ready() && store.by_bytes().is_fed() == Some(false) {
-        let since = store.status()?.alone_since;
+        let since = store.by_bytes().alone_since();
         let age = since.and_then(|since| since.elapsed().ok());
         let age = age.unwrap_or_default().as_secs();
         let status = match max_age.is_some_and(|max_age| age > max_age) {

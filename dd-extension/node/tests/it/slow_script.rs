@@ -9,8 +9,8 @@ mod slow {
 
     use dd_testkit::redis::{Client, request};
 
-    use crate::fast;
     use crate::program::wait_until;
+    use crate::{fast, get, page_address};
 
     /// One request of each kind. Those that stop the node come last.
     const REQUESTS: &[&str] = &[
@@ -85,6 +85,29 @@ mod slow {
                 reply.starts_with('{') && !reply.contains("understand"),
                 "{request}: {reply}"
             );
+        }
+    }
+
+    #[test]
+    fn the_probes_do_not_wait_for_a_slow_script() {
+        let options = [
+            "--bootstrap",
+            "--status",
+            "127.0.0.1:0",
+            "--redis",
+            "127.0.0.1:0",
+        ];
+        let mut node = fast("a", &options);
+        let page = page_address(&mut node);
+        let address = node.line().strip_prefix("redis ").unwrap().to_owned();
+        node.answers(&[("ready", "ok ready")]);
+        for path in [
+            "/healthz",
+            "/readyz",
+            "/readyz?peers=1",
+            "/readyz?primary=1",
+        ] {
+            beside_script(&address, path, || get(&page, path));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Decides the store's [`Readiness`]. Everything else that reports it is derived from that.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use dd_gossip::{Replica, Time};
@@ -68,6 +69,10 @@ impl Driver {
     pub(super) fn update_readiness(&mut self, now: Time) {
         let replica = self.store.replica.without_folding().read();
         let next = self.readiness.next(&self.store, &replica, now);
+        self.store
+            .membership
+            .connected
+            .store(replica.connected_members(), Ordering::Relaxed);
         drop(replica);
         self.set_readiness(next);
     }

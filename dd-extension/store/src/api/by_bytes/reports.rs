@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::SystemTime;
 
 use dd_gossip::{Database, Member, MemberState};
 
@@ -42,6 +43,20 @@ impl ByteStore {
     /// Returns the number of other members that this node is connected to.
     pub fn connected_members(&self) -> usize {
         self.0.inner.replica.blocking_read().connected_members()
+    }
+
+    /// Like [`connected_members`](Self::connected_members), as of the driver's last step. This
+    /// takes no replica lock, and has no stable API.
+    #[doc(hidden)]
+    pub fn last_connected_members(&self) -> usize {
+        self.0.inner.membership.connected.load(Ordering::Relaxed)
+    }
+
+    /// Returns since when no other node has been up. This takes no replica lock, and has no stable
+    /// API.
+    #[doc(hidden)]
+    pub fn alone_since(&self) -> Option<SystemTime> {
+        self.0.inner.membership.log.lock().alone_since()
     }
 
     /// Returns whether this node is partway through a long sync with a peer, and how many such
