@@ -8,7 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use dd_gossip::Database;
 use dd_redis_commands::arguments::is;
 
-use crate::command::Command;
+use crate::command::{Command, Run};
+use crate::state::monitors::CommandLines;
 use crate::state::session::Session;
 use crate::users::categories::Categories;
 
@@ -35,10 +36,34 @@ impl Session {
 
     #[cold]
     fn add_line(&self, command: &Command, argv: &[&[u8]], database: Database, in_script: bool) {
-        let mut lines = self.monitor_lines.lock();
-        if Categories::of(command.name).is_admin() || lines.len() >= MAX_COMMAND {
+        if Categories::of(command.name).is_admin() {
             return;
         }
+        let mut collected = self.monitor_lines.lock();
+        if collected.bytes.len() >= MAX_COMMAND && !matches!(command.run, Run::Exec) {
+            collected.omitted += 1;
+            return;
+        }
+        self.report_omitted(&mut collected);
+        let lines = &mut collected.bytes;
+        self.begin_line(lines, database, in_script);
+        for (at, arg) in argv.iter().enumerate() {
+            if at > 0 && lines.len() >= MAX_COMMAND {
+                lines.extend(format!(" \"... ({} more arguments)\"", argv.len() - at).bytes());
+                break;
+            }
+            let shown = if is_secret(command, argv, at) {
+                b"(redacted)"
+            } else {
+                *arg
+            };
+            quote(shown, lines);
+        }
+        lines.extend_from_slice(b"\r\n");
+    }
+
+    /// Appends the time and the source of a call to `lines`.
+    fn begin_line(&self, lines: &mut Vec<u8>, database: Database, in_script: bool) {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -49,26 +74,26 @@ impl Session {
             self.client.address()
         };
         lines.extend(format!("+{seconds}.{micros:06} [{index} {source}]").bytes());
-        for (at, arg) in argv.iter().enumerate() {
-            if lines.len() >= MAX_COMMAND {
-                lines.extend(format!(" \"... ({} more arguments)\"", argv.len() - at).bytes());
-                break;
-            }
-            let shown = if is_secret(command, argv, at) {
-                b"(redacted)"
-            } else {
-                *arg
-            };
-            quote(shown, &mut lines);
+    }
+
+    /// Adds a line with the number of calls that were left out, if any were.
+    fn report_omitted(&self, lines: &mut CommandLines) {
+        if let omitted @ 1.. = std::mem::take(&mut lines.omitted) {
+            self.begin_line(&mut lines.bytes, self.database, false);
+            lines
+                .bytes
+                .extend(format!(" \"... ({omitted} more calls)\"\r\n").bytes());
         }
-        lines.extend_from_slice(b"\r\n");
     }
 
     /// Sends the lines of the current command to the monitors if it `has_run`, and discards them.
     pub(crate) fn end_monitored_command(&mut self, has_run: bool) {
-        let lines = std::mem::take(self.monitor_lines.get_mut());
-        if has_run && !lines.is_empty() {
-            self.shared.monitors.send(&lines);
+        let mut lines = std::mem::take(self.monitor_lines.get_mut());
+        if has_run && !lines.bytes.is_empty() {
+            self.report_omitted(&mut lines);
+            self.shared
+                .monitors
+                .send(&lines.bytes, self.shared.raw.data_limit());
         }
     }
 }

@@ -7,9 +7,18 @@ use dd_redis_protocol::Reply;
 use parking_lot::Mutex;
 
 use crate::state::clients::Client;
+use crate::state::shedding::MAX_STALLED_PERCENT;
 
 /// Maximum size in bytes of the lines that wait for one client, which is disconnected beyond that.
-const MAX_QUEUED: usize = 16 * 1024 * 1024;
+const MAX_QUEUED: u64 = 16 * 1024 * 1024;
+
+/// What monitors are going to see of one command, including its script or transaction.
+#[derive(Default)]
+pub(crate) struct CommandLines {
+    pub(crate) bytes: Vec<u8>,
+    /// The number of calls that did not fit.
+    pub(crate) omitted: usize,
+}
 
 /// The clients that have sent `MONITOR`.
 #[derive(Debug, Default)]
@@ -46,10 +55,14 @@ impl Monitors {
         Monitor(Arc::clone(self), feed)
     }
 
-    pub(crate) fn send(&self, lines: &[u8]) {
-        for feed in self.all.lock().iter() {
+    /// Queues `lines` for all monitors. Their unread lines share a part of the `memory_limit`.
+    pub(crate) fn send(&self, lines: &[u8], memory_limit: Option<u64>) {
+        let feeds = self.all.lock();
+        let allowance = memory_limit.map_or(u64::MAX, |limit| limit / 100 * MAX_STALLED_PERCENT);
+        let share = (allowance / feeds.len().max(1) as u64).min(MAX_QUEUED);
+        for feed in feeds.iter() {
             let (mut queued, buffers) = (feed.queued.lock(), &feed.client.buffers);
-            if queued.len() + lines.len() > MAX_QUEUED {
+            if buffers.output() as u64 > share {
                 if !feed.is_dropped.swap(true, Ordering::Relaxed) {
                     let client = feed.client.address();
                     log!(target: "connection", warn, %client, "disconnected a MONITOR client that did not read fast enough");

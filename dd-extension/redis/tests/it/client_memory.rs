@@ -124,7 +124,7 @@ impl Node {
         (nodes, subscribers)
     }
 
-    fn connect(&self) -> Client {
+    pub(crate) fn connect(&self) -> Client {
         Client::connect(self.address)
     }
 

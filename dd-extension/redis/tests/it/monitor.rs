@@ -2,6 +2,7 @@
 
 use dd_testkit::redis::{Client, Redis, request};
 
+use crate::client_memory::Node;
 use crate::served::Served;
 
 /// Runs some commands at `address`, and returns what a monitor saw, without times and addresses.
@@ -92,6 +93,65 @@ async fn a_monitor_that_does_not_read_is_dropped() {
         assert!(sent < 100_000_000);
     }
     assert!(sent > 16_000_000, "{sent}");
+}
+
+async fn wait_for_monitors(node: &Node, count: usize) {
+    let mut client = node.connect();
+    for _ in 0..3000 {
+        if client.ask("CLIENT LIST").matches(" flags=O ").count() == count {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    panic!("expected {count} monitors");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn monitors_that_do_not_read_share_a_tenth_of_the_memory_limit() {
+    let node = Node::alone(30_000_000).await;
+    let mut monitors = Vec::new();
+    for _ in 0..3 {
+        monitors.push(node.stalled(b"MONITOR\r\n").await);
+    }
+    let mut client = node.connect();
+    wait_for_monitors(&node, 3).await;
+    for _ in 0..60 {
+        assert_eq!(
+            client.ask_bytes(&[b"SET", b"key", &vec![b'x'; 60_000]]),
+            "+OK"
+        );
+    }
+    wait_for_monitors(&node, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_monitor_is_told_how_many_calls_are_left_out() {
+    let served = Served::alone().await;
+    let mut monitor = Client::connect(served.address()).unwrap();
+    assert_eq!(monitor.ask("MONITOR").unwrap(), "+OK");
+    let mut client = served.connect();
+    client.ask("MULTI");
+    for _ in 0..30 {
+        client.ask_bytes(&[b"SET", b"key", &vec![b'x'; 60_000]]);
+    }
+    client.ask("EXEC");
+    client.ask(r#"EVAL "for i = 1, 25 do redis.call('set', 'key', ('x'):rep(60000)) end" 0"#);
+    client.ask("ECHO end");
+    let calls: Vec<String> = std::iter::repeat_with(|| monitor.reply().unwrap())
+        .map(|line| line.split('"').nth(1).unwrap().to_owned())
+        .take_while(|call| call != "ECHO")
+        .filter(|call| !call.eq_ignore_ascii_case("set"))
+        .collect();
+    assert_eq!(
+        calls,
+        [
+            "MULTI",
+            "... (12 more calls)",
+            "EXEC",
+            "EVAL",
+            "... (7 more calls)"
+        ]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
