@@ -44,6 +44,7 @@ mod readers;
 mod rebasing;
 mod reconciliation;
 mod regions;
+mod removals;
 mod sealing;
 mod short_commits;
 mod sick_members;

@@ -60,16 +60,16 @@ pub(super) struct RosterSync {
     /// The nodes that compare roster hashes.
     hash_peers: BTreeSet<NodeId>,
     /// The nodes that run the first release, and must be sent every entry.
-    legacy_peers: BTreeSet<NodeId>,
+    pub(super) legacy_peers: BTreeSet<NodeId>,
     /// The nodes that we have asked for the entries we lack, and that have not sent `COMPLETE` yet.
-    pending_comparisons: BTreeSet<NodeId>,
+    pub(super) pending_comparisons: BTreeSet<NodeId>,
     pub(super) next_comparison: Option<Time>,
     /// Rate limiter for comparisons with newly connected nodes: the start of the current interval,
     /// and the number of comparisons in it.
     recent_comparisons: (Time, usize),
     /// For each node, the entries that we still have to send it.
     pub(super) unsent_entries: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    rng: Rng,
+    pub(super) rng: Rng,
 }
 
 impl RosterSync {
@@ -104,7 +104,7 @@ impl Swim {
     }
 
     /// Sends our roster hash to `to`. If `wants_comparison` is set, also requests a comparison.
-    fn send_summary(&mut self, to: &NodeId, wants_comparison: bool) {
+    pub(super) fn send_summary(&mut self, to: &NodeId, wants_comparison: bool) {
         let mut w = Writer::new();
         w.byte(SUMMARY);
         w.byte(
@@ -326,6 +326,7 @@ impl Swim {
 
     pub(super) fn handle_complete(
         &mut self,
+        now: Time,
         from: &NodeId,
         bytes: &[u8],
     ) -> Result<(), FrameError> {
@@ -336,6 +337,7 @@ impl Swim {
         if was_requested && (joined || !holds!("newcomers-do-not-join-each-other")) {
             self.join_as(Phase::Joined);
         }
+        self.record_confirmation(now, from);
         Ok(())
     }
 
