@@ -28,6 +28,9 @@ pub struct Members {
     pub of_nodes: Option<usize>,
     /// Assigns a region to each node when it starts.
     pub region_of: fn(usize) -> Option<Region>,
+    /// Changes the settings of each node when it starts.
+    #[doc(hidden)]
+    pub configure: fn(Swim) -> Swim,
     /// Number of packets sent, and their total size in bytes.
     pub sent: (u64, u64),
     /// Each node's last observed membership version and view of the members.
@@ -52,6 +55,7 @@ impl Members {
             silent: BTreeSet::new(),
             of_nodes: None,
             region_of: |_| None,
+            configure: |swim| swim,
             sent: (0, 0),
             last: vec![Default::default(); count],
             changes: Vec::new(),
@@ -93,6 +97,7 @@ impl Members {
         if let Some(nodes) = self.of_nodes {
             swim = swim.of_nodes(nodes);
         }
+        swim = (self.configure)(swim);
         self.nodes[at] = Some(swim.in_region((self.region_of)(at)));
         self.last[at].0 = None;
         self.pump(at);

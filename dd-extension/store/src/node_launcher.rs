@@ -99,6 +99,7 @@ impl NodeLauncher for StoreConfig {
                         data: folder,
                         timing,
                         removal_grace: timing.remove_after,
+                        is_disposable: false,
                         region: None,
                     };
                     Cluster::join_simulated(id, settings, transport).await?

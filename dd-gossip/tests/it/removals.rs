@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use dd_gossip::{Member, MemberState, Membership, SwimTiming, Time};
+use dd_gossip::{Member, MemberState, Membership, Swim, SwimTiming, Time};
 use dd_testkit::Rng;
 use dd_testkit::members::Members;
 
@@ -30,6 +30,7 @@ impl Rollout {
         let mut members = Members::new(size, SwimTiming::default(), seed);
         let mut rng = Rng::new(seed);
         members.of_nodes = Some(3);
+        members.configure = Swim::disposable;
         for (nodes, seconds) in [(0..3, 65 - overlap), (3..size, overlap)] {
             for at in nodes {
                 add(&mut members, at);
@@ -106,9 +107,15 @@ fn split_brains(size: usize, overlap: u32, spread: usize, moves: bool) -> Vec<u6
 
 #[test]
 fn a_partition_beside_new_pods_leaves_at_most_one_majority() {
-    assert_eq!(split_brains(5, 5, 0, true), [0; 0]);
-    assert_eq!(split_brains(5, 5, 10, false), [0; 0]);
-    assert_eq!(split_brains(4, 5, 10, false), [0; 0]);
+    for overlap in [5, 65] {
+        for (size, spread, moves) in [(5, 0, true), (5, 10, false), (4, 10, false), (4, 0, false)] {
+            let seeds = split_brains(size, overlap, spread, moves);
+            assert_eq!(
+                seeds, [0; 0],
+                "{size} nodes for {overlap} s, within {spread} s"
+            );
+        }
+    }
 }
 
 #[test]

@@ -323,6 +323,7 @@ impl World {
                 data: world.has_directories.then_some(directory.as_path()),
                 timing: world.membership,
                 removal_grace: world.removal_grace,
+                is_disposable: false,
                 region: None,
             };
             let forwarding = (dialer(&world, node), world.has_certificates);

@@ -82,7 +82,9 @@ impl Swim {
                 generation: entry.generation,
                 region: self.regions.known.get(node).cloned(),
                 knew: knew.filter(|_| entry.gone.is_none()).cloned(),
-                is_exempt: self.is_exempt(now, node),
+                // A restarted node waits a minute anyway before it removes a disposable member.
+                is_exempt: self.is_exempt(now, node)
+                    && !self.replacement.surplus.disposable.contains(node),
                 departed: self.roster.departure_age(node),
                 may_return: entry.gone == Some(Departure::Removed),
             };

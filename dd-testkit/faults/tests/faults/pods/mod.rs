@@ -39,6 +39,7 @@ struct Pod {
 struct Template {
     nodes: usize,
     has_disk: bool,
+    is_disposable: bool,
     region: Option<&'static str>,
     timing: SwimTiming,
     config: StoreConfig,
@@ -49,6 +50,7 @@ impl Default for Template {
         Self {
             nodes: 3,
             has_disk: false,
+            is_disposable: false,
             region: None,
             timing: SwimTiming::default(),
             config: StoreConfig::default(),
@@ -143,6 +145,7 @@ impl Pods {
                     data: template.has_disk.then_some(&volume),
                     timing: template.timing,
                     removal_grace: Duration::MAX,
+                    is_disposable: template.is_disposable,
                     region: template
                         .region
                         .map(|it| it.parse().expect("the name is valid")),

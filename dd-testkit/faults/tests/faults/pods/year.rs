@@ -1,4 +1,5 @@
-//! Daily rollouts under new names, with unclean exits and scaling, and without an operator.
+//! Daily rollouts under new names, with unclean exits, failed rollouts and scaling, and without an
+//! operator.
 //!
 //! A day takes three virtual minutes, and every setting that defaults to a day is shortened to
 //! that. `POD_DAYS=365` runs a year instead of a month.
@@ -11,7 +12,7 @@ use std::time::Duration;
 use dd_primary::Role;
 use dd_store::host::run_on;
 use dd_store::types::{LwwRegister, PnCounter};
-use dd_store::{Budgets, Consistency, Keys, ProblemKind, Severity, Store};
+use dd_store::{Budgets, Consistency, Keys, MemberState, ProblemKind, Severity, Store};
 use parking_lot::Mutex;
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -128,6 +129,21 @@ impl Service<'_> {
         }
     }
 
+    /// Starts three pods of a bad release in turn, each of which crashes beside the old ones.
+    async fn fail_rollouts(&mut self) {
+        for _ in 0..3 {
+            let pod = self.next_pod;
+            self.add_pod().await;
+            wait(20).await;
+            self.pods.kill(pod);
+            wait(32).await;
+            assert_eq!(
+                self.pods.state(self.running()[0], pod),
+                Some(MemberState::Removed)
+            );
+        }
+    }
+
     async fn live_through(&mut self, day: usize) {
         let victim = self.pods.rng.below(3);
         match day % CYCLE {
@@ -137,6 +153,7 @@ impl Service<'_> {
                 self.pods.kill(self.running()[victim]);
                 self.add_pod().await;
             }
+            3 => self.fail_rollouts().await,
             4 => {
                 self.pods.template.nodes = 5;
                 self.roll_out(None).await;
@@ -197,6 +214,7 @@ fn run_for_days(has_disk: bool) {
     let days: usize = std::env::var("POD_DAYS").map_or(30, |it| it.parse().expect("a number"));
     let mut template = Template {
         has_disk,
+        is_disposable: true,
         ..Template::default()
     };
     template.timing.remove_after = DAY;
