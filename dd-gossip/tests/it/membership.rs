@@ -753,3 +753,19 @@ fn a_rejected_message_changes_no_region() {
     other.handle_message(now, &from, &list).unwrap();
     assert_eq!(region(&other), before[1].region);
 }
+
+#[test]
+fn a_node_keeps_probing_if_the_last_it_hears_is_that_it_was_gone() {
+    let mut members = Members::new(3, SwimTiming::default(), 1);
+    (0..3).for_each(|at| members.start(at, at == 0));
+    (0..3).for_each(|a| (0..a).for_each(|b| members.connect(a, b)));
+    members.pass(Duration::from_secs(10));
+    members.loss = 100;
+    members.with(0, |swim, now| swim.remove(now, &Members::name(2)));
+    members.pass(Duration::from_millis(30));
+    (0..2).for_each(|at| members.kill(at));
+    members.pass(Duration::from_secs(20));
+    for other in 0..2 {
+        assert_eq!(members.state(2, other), Some(MemberState::Down));
+    }
+}

@@ -42,6 +42,10 @@ impl Swim {
     /// Processes foca's pending packets, timers and notifications. Call this after every input to
     /// foca.
     pub(super) fn drain(&mut self, now: Time) {
+        // A change of identity stops foca's probes until the next update, which a node that is
+        // alone never gets. An empty update restarts them, and otherwise does nothing.
+        let Detector { foca, runtime, .. } = &mut self.detector;
+        log_foca_error(foca.apply_many(std::iter::empty(), false, runtime));
         while let Some((to, packet)) = self.detector.runtime.to_send() {
             if !self.connected.contains_key(&to.node) {
                 continue; // Treat it as packet loss.
