@@ -40,6 +40,8 @@ static DD: DistributedData = DistributedData::new();
 
 /// The status reported before the node starts looking for its cluster.
 const STARTING_MESSAGE: &str = "this node is starting and has not joined a cluster yet";
+/// Interval at which a refused copy checks whether it may start now.
+const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The line commands of `--file`.
 type CommandFile = TextLines<BufReader<File>>;
@@ -296,15 +298,26 @@ async fn join(
         (None, None) => config.identity(args.identity.identity().await?),
     };
     let config = config.tell_waiting(waiting.clone());
-    Ok(if args.reader {
-        connect_read_replica(config, &waiting).await?
-    } else if args.nodes.is_some() {
-        Cluster::join_or_bootstrap(config).await?
-    } else if args.bootstrap {
-        Cluster::bootstrap(config).await?
-    } else {
-        Cluster::join(config).await?
-    })
+    loop {
+        let config = config.clone();
+        let joined = if args.reader {
+            connect_read_replica(config, &waiting).await
+        } else if args.nodes.is_some() {
+            Cluster::join_or_bootstrap(config).await
+        } else if args.bootstrap {
+            Cluster::bootstrap(config).await
+        } else {
+            Cluster::join(config).await
+        };
+        // Keep running, because the remedy needs a shell in this node's container.
+        let Err(error @ JoinError::Copied { .. }) = joined else {
+            return Ok(joined?);
+        };
+        if waiting.send_replace(error.to_string()) != error.to_string() {
+            tracing::error!(target: LOG_TARGET, "{error}");
+        }
+        tokio::time::sleep(COPY_RETRY_INTERVAL).await;
+    }
 }
 
 /// Connects as a read replica, retrying until a source is found. Members that start at the same

@@ -1,13 +1,15 @@
 //! Nodes whose address changes: copies that must stay apart, and moved nodes that must rejoin.
 
+use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Command;
 
 use dd_testkit::free_address;
+use dd_testkit::process::Process;
 
-use crate::commands::as_json;
+use crate::commands::{as_json, ask};
 use crate::fast;
-use crate::program::{Program, wait_until};
+use crate::program::{Program, command, dev, wait_until};
 
 /// Starts a and b with data directories in `folder`, and a key. Node a has no seed.
 fn pair(folder: &Path) -> (Program, Program) {
@@ -25,6 +27,17 @@ fn start(name: &str, data: &Path, more: &[&str]) -> Program {
     fast(name, &[&["--data", data.to_str().unwrap()], more].concat())
 }
 
+fn copy(from: &Path, to: &Path) {
+    assert!(
+        Command::new("cp")
+            .arg("-R")
+            .args([from, to])
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
 fn reports_no_seed(data: &Path) -> bool {
     let status = as_json(data, &["status"]);
     let mut problems = status["problems"].as_array().unwrap().iter();
@@ -37,9 +50,7 @@ fn a_clone_stays_apart_and_says_so_with_or_without_seeds() {
     let (mut a, _b) = pair(folder.path());
     for has_seed in [true, false] {
         let data = folder.path().join(format!("clone-{has_seed}"));
-        let mut copy = Command::new("cp");
-        copy.arg("-R").arg(folder.path().join("a")).arg(&data);
-        assert!(copy.status().unwrap().success());
+        copy(&folder.path().join("a"), &data);
         let address = free_address().unwrap().to_string();
         let options: &[&str] = match has_seed {
             true => &["--listen", &address, "--seed", &address],
@@ -101,4 +112,52 @@ fn a_clone_on_the_address_of_a_former_member_stays_apart() {
     let data = folder.path().join("a");
     let _clone = start("a", &data, &["--listen", &address, "--seed", &address]);
     wait_until("the clone reports its state", || reports_no_seed(&data));
+}
+
+#[test]
+fn a_clone_that_keeps_its_seeds_is_refused_until_its_marker_is_deleted() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut a, mut b) = pair(folder.path());
+    let data = folder.path().join("clone");
+    copy(&folder.path().join("b"), &data);
+    let seed = a.address().to_owned();
+    let options = dev("b", &["--seed", &seed, "--data", data.to_str().unwrap()]);
+    let start_refused = || {
+        let clone = Process::start(&mut command(&options), Some).unwrap();
+        wait_until("the clone names its marker", || {
+            let status = ask(&data, &["status"]);
+            assert!(status.stdout.is_empty(), "the clone has started");
+            String::from_utf8_lossy(&status.stderr).contains("members.copy")
+        });
+        clone
+    };
+    start_refused().kill().unwrap();
+    b.kill();
+    let mut clone = start_refused();
+
+    std::fs::remove_file(data.join("members.copy")).unwrap();
+    assert!(clone.line().unwrap().starts_with("ok b of"));
+    clone.say("set motto moved").unwrap();
+    a.ask_until("get motto", |it| it.ends_with("moved"));
+}
+
+#[test]
+fn a_node_whose_old_address_leads_to_itself_is_no_clone() {
+    let folder = tempfile::tempdir().unwrap();
+    let (a, mut b) = pair(folder.path());
+    b.kill();
+    let new = free_address().unwrap();
+    // Acts like a NAT with hairpinning: the node gets what it sends to its old address.
+    let old = UdpSocket::bind(b.address()).unwrap();
+    std::thread::spawn(move || {
+        let mut packet = [0; 2048];
+        while let Ok((len, from)) = old.recv_from(&mut packet) {
+            if from == new {
+                old.send_to(&packet[..len], new).unwrap();
+            }
+        }
+    });
+    let options = ["--seed", a.address(), "--listen", &new.to_string()];
+    let mut b = start("b", &folder.path().join("b"), &options);
+    b.ask_until("status", |status| status.contains("a:up:equal"));
 }

@@ -128,6 +128,22 @@ pub enum JoinError {
         /// What is wrong with the address.
         source: AddressError,
     },
+    /// The data directory is a copy: another process was running under this node's name at its
+    /// previous address. The node refuses to join until the file `marker` is deleted.
+    #[error(
+        "this node does not join, because its data directory is a copy: another process was \
+         running as {node} at {original}. If this node replaces that one, stop it for good, and \
+         then delete {}. A staging copy needs another secret, and seeds that include itself",
+        .marker.display()
+    )]
+    Copied {
+        /// The name of both nodes.
+        node: NodeId,
+        /// The address of the other process.
+        original: String,
+        /// The file that records the refusal.
+        marker: std::path::PathBuf,
+    },
 }
 
 /// An error renewing a node's identity. The node keeps its current identity.

@@ -15,6 +15,8 @@ use crate::data_dir::file_system::{
 };
 
 pub(crate) mod aside;
+#[cfg(feature = "quic")]
+mod copy_marker;
 pub(crate) mod error;
 pub(crate) mod file_system;
 mod files;

@@ -12,10 +12,11 @@ use crate::data_dir::error::FolderError;
 
 /// The entries of a data directory, apart from the numbered files. A name that is missing here only
 /// costs the suggested command.
-const NODE_FILES: [&str; 11] = [
+const NODE_FILES: [&str; 12] = [
     "lock",
     "members",
     "members.new",
+    "members.copy",
     "members.notes",
     "members.incomplete",
     "stamp",
