@@ -9,15 +9,21 @@
 //! | None | Forgets them | Keeps them |
 //! | Any others | Refuses to join | Keeps them, because the seeds may be outdated |
 //!
+//! In Kubernetes, a pod starts before its Service resolves, so the node first waits for that.
+//!
 //! An empty address is saved like any other, is never dialled, and loses to a real one when rosters
 //! merge. A clone thus stays apart after a restart, and a moved node learns the addresses again.
 //! The members still count towards majorities.
+
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
 use dd_gossip::{Member, NodeId};
 use dd_transport_quic::QuicTransport;
-use tokio::time::timeout;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
 use super::Members;
 use crate::cluster::error::JoinError;
@@ -25,6 +31,11 @@ use crate::data_dir::DataDir;
 
 /// How long a node resolves its seeds, and how long it looks for its original.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node waits for seeds that don't resolve. Their names may have been retired.
+const MAX_LOOKUP_WAIT: Duration = Duration::from_secs(60);
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
+const WAITING: &str = "this node's address has changed, so it waits up to a minute until its seeds \
+                       resolve or a member connects: check the names of the seeds";
 
 /// What a starting node can find out about its network. It accepts no connections yet.
 pub(super) trait Network {
@@ -34,6 +45,9 @@ pub(super) trait Network {
     fn is_own_socket(&self, socket: &str) -> bool;
 
     async fn has_namesake_at(&self, address: &str) -> bool;
+
+    /// Starts to accept connections, and waits until one of `nodes` has connected.
+    async fn accept_any(&self, nodes: &[NodeId]);
 }
 
 impl Network for QuicTransport {
@@ -52,6 +66,11 @@ impl Network for QuicTransport {
     async fn has_namesake_at(&self, address: &str) -> bool {
         self.has_namesake_at(address).await
     }
+
+    async fn accept_any(&self, nodes: &[NodeId]) {
+        self.start_accepting();
+        self.connected_to_any(nodes).await;
+    }
 }
 
 /// Where a node's seeds lead.
@@ -60,6 +79,8 @@ enum Seeds {
     /// To the node itself, and to no other saved member.
     Own,
     Others,
+    /// To no saved member yet, but one of them does not resolve.
+    Unresolved,
 }
 
 /// Clears the addresses in `saved`, or fails, if `node` seems to be a clone.
@@ -69,6 +90,7 @@ pub(super) async fn check_move(
     members: &Members,
     folder: &DataDir,
     network: &impl Network,
+    progress: Option<&watch::Sender<String>>,
 ) -> Result<(), JoinError> {
     let Members::Found {
         seeds, advertise, ..
@@ -81,7 +103,7 @@ pub(super) async fn check_move(
         return Ok(folder.remove_copy_marker()?);
     };
     let previous = previous.address.clone();
-    let found = classify(seeds, advertise, saved, network).await;
+    let mut found = classify(seeds, advertise, saved, network).await;
     let mut is_copy = folder.has_copy_marker()?;
     if !is_copy
         && found != Seeds::Own
@@ -90,7 +112,27 @@ pub(super) async fn check_move(
         folder.write_copy_marker()?;
         is_copy = true;
     }
-    if found == Seeds::Own || is_copy && seeds.is_empty() {
+    let mut has_member = false;
+    if found == Seeds::Unresolved {
+        log!(warn, %node, ?seeds, "{WAITING}");
+        if let Some(progress) = progress {
+            progress.send_replace(WAITING.to_owned());
+        }
+        let lookups = async {
+            while found == Seeds::Unresolved {
+                sleep(LOOKUP_INTERVAL).await;
+                found = classify(seeds, advertise, saved, network).await;
+            }
+        };
+        let names: Vec<_> = saved.iter().map(|member| member.node.clone()).collect();
+        has_member = tokio::select! {
+            biased;
+            _ = timeout(MAX_LOOKUP_WAIT, lookups) => false,
+            () = network.accept_any(&names), if !is_copy => true,
+        };
+    }
+    // A member that has connected may be a clone too. Either way, it has the right addresses.
+    if found == Seeds::Own || has_member || is_copy && seeds.is_empty() {
         log!(warn, %node, %previous, "this node's address has changed, so it only looks for its members at its seeds");
         saved.iter_mut().for_each(|member| member.address.clear());
         folder.remove_copy_marker()?;
@@ -112,12 +154,15 @@ async fn classify(
 ) -> Seeds {
     let mut targets = seeds.to_vec();
     let resolve = async {
+        let mut is_complete = true;
         for seed in seeds {
-            targets.extend(network.resolve(seed).await);
+            let sockets = network.resolve(seed).await;
+            is_complete &= !sockets.is_empty();
+            targets.extend(sockets);
         }
+        is_complete
     };
-    // After a timeout, go by the seeds that have resolved.
-    let _ = timeout(PROBE_TIMEOUT, resolve).await;
+    let is_complete = timeout(PROBE_TIMEOUT, resolve).await == Ok(true);
     let is_own = |target: &String| target == advertise || network.is_own_socket(target);
     let is_member = |target: &String| {
         saved
@@ -128,7 +173,9 @@ async fn classify(
         Seeds::Others
     } else if targets.iter().any(is_own) {
         Seeds::Own
-    } else {
+    } else if is_complete {
         Seeds::Others
+    } else {
+        Seeds::Unresolved
     }
 }
