@@ -14,7 +14,7 @@ use crate::endpoint::dial_errors::{DialError, DialErrorFilter};
 use crate::endpoint::shared::Shared;
 use dd_identity::network::{Address, MAX_SEED_ADDRESSES, canonical};
 
-/// Interval between seed retries while we have connections. This lets the two sides of a
+/// Interval between seed retries while no peer is missing. This lets the two sides of a
 /// partitioned cluster find each other again.
 const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -34,7 +34,7 @@ pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
                 }
             }
         }
-        if tokio::time::timeout(SEED_RETRY_INTERVAL, wait_until_isolated(&shared))
+        if tokio::time::timeout(SEED_RETRY_INTERVAL, wait_for_missing_peer(&shared))
             .await
             .is_err()
         {
@@ -47,10 +47,10 @@ pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
     }
 }
 
-/// Waits until no peer is connected.
-async fn wait_until_isolated(shared: &Shared) {
+/// Waits until a peer is disconnected. It may return at a new address, which only a seed leads to.
+async fn wait_for_missing_peer(shared: &Shared) {
     let mut changes = shared.changes();
-    while shared.with(|registry| registry.has_connections()) {
+    while shared.with(|registry| registry.is_fully_connected()) {
         if changes.changed().await.is_err() {
             return;
         }

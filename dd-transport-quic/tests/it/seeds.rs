@@ -168,3 +168,26 @@ async fn a_forgotten_node_is_no_longer_dialled() {
     b.connected("a").await;
     a.connected("b").await;
 }
+
+#[tokio::test]
+async fn seeds_are_redialled_only_while_a_peer_is_missing() {
+    let seed = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (mut a, b, c) = (Node::dev("a"), Node::dev("b"), Node::dev("c"));
+    for (name, node) in [("b", &b), ("c", &c)] {
+        a.dial(name, node.address());
+        a.connected(name).await;
+    }
+    a.transport
+        .seed(&seed.local_addr().unwrap().to_string())
+        .unwrap();
+    a.refused().await;
+    let is_dialled_within = async |seconds| {
+        let mut packet = [0; 2048];
+        tokio::time::timeout(Duration::from_secs(seconds), seed.recv(&mut packet))
+            .await
+            .is_ok()
+    };
+    soon(async { while is_dialled_within(3).await {} }).await;
+    drop(c);
+    assert!(is_dialled_within(15).await);
+}
