@@ -18,8 +18,9 @@ Examples:
 
   # One of three nodes in production
   dd-node --node n1 --cluster shop --secret-file cluster-secret \\
-      --nodes 3 --seed n1:7400,n2:7400,n3:7400 --listen '[::]:7400' \\
-      --redis '[::]:6379' --redis-password-file password --data /var/lib/dd-node
+      --nodes 3 --bootstrap-with-all --seed n1:7400,n2:7400,n3:7400 \\
+      --listen '[::]:7400' --redis '[::]:6379' \\
+      --redis-password-file password --data /var/lib/dd-node
 
   dd-node status --data try/a
 

@@ -7,7 +7,7 @@ metadata:
 spec:
   serviceName: dd-node
   replicas: 3
-  # A cluster begins when most of its nodes are there.
+  # A cluster begins when all of its nodes are there.
   podManagementPolicy: Parallel
   # One pod at a time, the next when that is ready: then it has what another one had.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
@@ -36,6 +36,7 @@ spec:
           image: dd-node
           args:
             - --nodes=3
+            - --bootstrap-with-all
             - --seed=dd-node:7400
             - --ca=/certs/ca.pem
             # The name of a node is in its certificate, and is that of its pod.

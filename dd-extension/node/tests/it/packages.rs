@@ -151,7 +151,7 @@ fn the_image_and_the_manifests_use_only_valid_options() {
         .filter_map(|line| line.trim().strip_prefix("- --"));
     let arguments: Vec<String> = arguments.map(|argument| format!("--{argument}")).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    assert!(variables.len() == 4 && arguments.len() == 5);
+    assert!(variables.len() == 4 && arguments.len() == 6);
     takes_all(command(&arguments).envs(variables));
 }
 
@@ -229,4 +229,41 @@ fn references_in_the_manifests_resolve() {
     assert!(page.contains(&format!(
         "docker build --file dd-extension/packaging/Dockerfile --tag dd-node:{version} ."
     )));
+}
+
+#[test]
+fn every_recipe_for_production_bootstraps_with_all_nodes() {
+    let pages = [
+        "certificates",
+        "deploying",
+        "embedding",
+        "operations",
+        "regions",
+    ];
+    let files = [
+        "examples/workers.rs",
+        "packaging/compose/compose.yaml",
+        "packaging/kubernetes/nodes.yaml",
+    ];
+    let mut recipes = Vec::from(files.map(|file| read(&format!("dd-extension/{file}"))));
+    for page in pages.map(|page| read(&format!("docs/{page}.md"))) {
+        let blocks = page.split("```").skip(1).step_by(2);
+        let is_recipe = |block: &&str| block.contains("seed") && !block.contains("localhost:7401");
+        recipes.extend(
+            blocks
+                .filter(is_recipe)
+                .filter(|it| it.contains("nodes"))
+                .map(str::to_owned),
+        );
+    }
+    assert!(recipes.len() >= pages.len() + files.len());
+    for recipe in recipes {
+        assert!(
+            recipe
+                .to_lowercase()
+                .replace('_', "-")
+                .contains("bootstrap-with-all"),
+            "{recipe}"
+        );
+    }
 }
