@@ -12,7 +12,7 @@ use crate::data_dir::error::FolderError;
 
 /// The entries of a data directory, apart from the numbered files. A name that is missing here only
 /// costs the suggested command.
-const NODE_FILES: [&str; 12] = [
+const NODE_FILES: [&str; 13] = [
     "lock",
     "members",
     "members.new",
@@ -20,6 +20,7 @@ const NODE_FILES: [&str; 12] = [
     "members.notes",
     "members.incomplete",
     "stamp",
+    "stamp.statx",
     "uptime",
     "uptime.new",
     "history",
