@@ -11,7 +11,8 @@
 //!
 //! If the local clock jumps forward, the cluster clock does not follow until peers have measured
 //! the jump. Timestamps do, because a machine that was suspended sees the same jump, and its writes
-//! would otherwise lose to much older ones.
+//! would otherwise lose to much older ones. They return once all peers have measured the jump, or
+//! one has refuted it.
 
 use std::time::Duration;
 
@@ -217,10 +218,12 @@ impl ClusterClock {
         let followed = self.offset.ahead.saturating_sub(steady);
         let jump = self.unmeasured_jump.saturating_add(step);
         let has_jumped = self.unmeasured_jump > 0 || is_forward_jump(step);
-        self.unmeasured_jump = match has_jumped && !is_measured && self.offset.ahead < 0 {
-            true => jump.saturating_sub(followed).max(0),
-            false => 0,
-        };
+        let is_refuted = poll.readings.iter().any(|it| it.refutes_jump(jump, steady));
+        self.unmeasured_jump =
+            match has_jumped && !is_measured && !is_refuted && self.offset.ahead < 0 {
+                true => jump.saturating_sub(followed).max(0),
+                false => 0,
+            };
     }
 
     /// Returns the median of the clocks in `poll`, as an offset from the local clock. Also records

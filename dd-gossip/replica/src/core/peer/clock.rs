@@ -50,6 +50,23 @@ pub(crate) struct Reading {
     /// Whether this was measured before the local clock last jumped forward, and only adjusted
     /// since.
     pub(crate) predates_jump: bool,
+    /// The time since our request, if this responded to one.
+    round_trip: Option<u64>,
+}
+
+impl Reading {
+    /// Returns whether this shows that the local clock's `jump` was wrong, because the peer's clock
+    /// still matches the cluster clock, which is `ahead` of ours.
+    ///
+    /// A frame that waited while we were suspended looks the same, so only the response to a
+    /// request from after the jump counts.
+    pub(crate) fn refutes_jump(&self, jump: i64, ahead: i64) -> bool {
+        !self.predates_jump
+            && self
+                .round_trip
+                .is_some_and(|time| time < jump.unsigned_abs())
+            && agree(self.skew, ahead)
+    }
 }
 
 /// A reading as it arrived from the peer.
@@ -103,6 +120,7 @@ impl PeerClock {
             skew,
             confirmed,
             predates_jump: false,
+            round_trip: sample.round_trip,
         });
         true
     }
