@@ -64,6 +64,10 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
+          # A stopping node refuses connections, so first let the Services stop routing to it.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           # A node needs memory for all data. The data may fill half of `limits: {memory: …}`, if that is set here.
           resources:
             requests: {cpu: 100m, memory: 256Mi}

@@ -289,6 +289,27 @@ fn helm_leads_the_default_service_to_a_durable_primary_on_request() {
 
 #[test]
 #[ignore = "needs helm"]
+fn helm_pauses_before_a_stop_and_lists_the_primary_port_for_meshes() {
+    for (version, pause) in [
+        ("1.29.4", "exec: {command: [sleep,"),
+        ("1.30.1-eks", "sleep: {seconds"),
+    ] {
+        let arguments = [
+            "template",
+            CHART,
+            "--set=primary.default=true",
+            "--kube-version",
+            version,
+        ];
+        let output = run_in_repository("helm", &arguments).unwrap();
+        let manifests = String::from_utf8(output.stdout).unwrap();
+        assert!(object(&manifests, "preStop").contains(pause), "{version}");
+        assert!(object(&manifests, "clusterIP: None").contains("redis-primary, port: 6379"));
+    }
+}
+
+#[test]
+#[ignore = "needs helm"]
 fn helm_adds_tls_to_the_extra_arguments() {
     let manifests = render("tlsSecret=certs,extraArgs={--evict=cache:}").unwrap();
     assert!(!manifests.contains("WARNING"), "{manifests}");

@@ -49,6 +49,8 @@ redisPod: 0
 
 # Memory per node. Every node holds all data, which may fill half of this.
 memory: 1Gi
+# The CPU request, which is no limit. It suits a trial, or about 100 calls per second on the primary
+# port. docs/memory.md shows how to size it.
 cpu: 100m
 # Disk space per node: three times the data.
 storage: 10Gi

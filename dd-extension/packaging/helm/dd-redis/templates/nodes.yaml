@@ -112,6 +112,14 @@ spec:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
+          # A stopping node refuses connections, so first let the Services stop routing to it.
+          lifecycle:
+            preStop:
+              {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
+              sleep: {seconds: 5}
+              {{- else }}
+              exec: {command: [sleep, "5"]}
+              {{- end }}
           resources:
             requests: {cpu: {{ quote .Values.cpu }}, memory: {{ quote .Values.memory }}}
             limits: {memory: {{ quote .Values.memory }}}

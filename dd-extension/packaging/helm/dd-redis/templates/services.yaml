@@ -64,3 +64,7 @@ spec:
   ports:
     - {name: nodes, port: 7400, protocol: UDP}
     - {name: metrics, port: 7480}
+    {{- with include "dd-redis.primaryPort" . }}
+    # A service mesh only passes the traffic between pods on ports that are listed here.
+    - {name: redis-primary, port: {{ . }}, appProtocol: tcp}
+    {{- end }}
