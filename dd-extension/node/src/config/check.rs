@@ -9,7 +9,7 @@
 use std::fs::File;
 use std::net::Ipv4Addr;
 
-use dd_store::{BindError, Identity, MaxMemory, StoreConfig, check_data_dir_contents};
+use dd_store::{BindError, Identity, MaxMemory, StoreConfig, SwimTiming, check_data_dir_contents};
 
 use super::cluster::cluster_config;
 use super::options::{Acknowledge, Args};
@@ -75,6 +75,17 @@ pub(crate) fn review(args: &Args, identity: Option<&Identity>) -> Result<(), Fai
     store.validate()?;
     if args.redis.redis_primary.is_some() && args.acknowledge != Acknowledge::Disk {
         tracing::warn!(target: LOG_TARGET, "{PRIMARY_IN_MEMORY}");
+    }
+    if let Some(grace) = args
+        .removal_grace
+        .filter(|it| *it > SwimTiming::default().remove_after)
+    {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "--removal-grace {} is more than the maximum, so a day applies. For minutes, write m, \
+             because M means months",
+            humantime::format_duration(grace)
+        );
     }
     memory::warn_of_headroom(args.max_memory, args.is_persistent_cache());
     Ok(())

@@ -142,3 +142,15 @@ fn the_advice_for_a_directory_that_cannot_be_created_spares_its_parent() {
         assert_eq!(output.status.success(), succeeds, "{log}");
     }
 }
+
+#[test]
+fn a_removal_grace_beyond_the_maximum_gets_a_warning() {
+    for (grace, warns) in [("10m", false), ("1d", false), ("10M", true)] {
+        for (succeeds, log) in check_and_start(&[&format!("--removal-grace={grace}")]) {
+            assert!(
+                succeeds && log.contains("M means months") == warns,
+                "{grace}: {log}"
+            );
+        }
+    }
+}
