@@ -5,12 +5,14 @@ WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
     cargo build --release --locked --package dd-extension --features node --bin dd-node && \
-    cp target/release/dd-node /dd-node
+    cp target/release/dd-node /dd-node && \
+    cargo run --locked --package notices > THIRD-PARTY-NOTICES
 
 FROM alpine:3
 # Volumes that are mounted here for the first time get the owner of the folder.
 RUN adduser -D -H -u 7400 dd-node && install -d -m 700 -o dd-node -g dd-node /data /certs
 COPY --from=build /dd-node /usr/local/bin/dd-node
+COPY --from=build /source/LICENSE-* /source/THIRD-PARTY-NOTICES /usr/share/doc/dd-node/
 # A number, so that Kubernetes sees that it is not root.
 USER 7400
 # The status page shows all keys and values, so it stays within the container. Metrics and probes are for others too.

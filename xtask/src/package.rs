@@ -1,7 +1,7 @@
 //! `cargo xtask package`: packages a prebuilt `dd-node` as a tarball and as a Debian package.
 
 use std::ffi::OsStr;
-use std::fs::{create_dir_all, metadata, read_to_string, write};
+use std::fs::{File, create_dir_all, metadata, read_to_string, write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -27,6 +27,8 @@ const FILES: [(&str, &str); 5] = [
     ("LICENSE-MIT", "usr/share/doc/dd-node/copyright"),
     ("LICENSE-APACHE", "usr/share/doc/dd-node/LICENSE-APACHE"),
 ];
+/// The generated file with the licence notices of the dependencies.
+const NOTICES: &str = "THIRD-PARTY-NOTICES";
 /// Debian's `conffiles` list: files whose local changes survive an upgrade.
 const CONFFILES: &str = "/etc/dd-node/dd-node.toml\n";
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
@@ -49,6 +51,8 @@ impl Package {
     pub(crate) fn run(&self) -> Result<()> {
         create_dir_all(&self.out).with_context(|| format!("making {}", self.out.display()))?;
         let program = self.node.clone().map_or_else(build_static, Ok)?;
+        let notices = File::create(self.out.join(NOTICES)).context("creating the notices")?;
+        run(Command::new(build("notices", Profile::Tests)?).stdout(notices))?;
         for made in [self.archive(&program)?, debian(&program, &self.out)?] {
             let bytes = metadata(&made).context("reading the package's size")?.len();
             println!("{} ({:.1} MB)", made.display(), bytes as f64 / 1e6);
@@ -62,6 +66,7 @@ impl Package {
         let name = format!("dd-node-{VERSION}-x86_64-linux");
         let folder = place.path().join(&name);
         install(program, &folder.join("dd-node"), EXECUTABLE_MODE)?;
+        install(&self.out.join(NOTICES), &folder.join(NOTICES), FILE_MODE)?;
         for (file, _) in FILES {
             let file = root().join(file);
             let name = file.file_name().context("the path has no file name")?;
@@ -84,6 +89,11 @@ fn debian(program: &Path, out: &Path) -> Result<PathBuf> {
     let place = tempfile::tempdir().context("creating a directory for the package")?;
     let tree = place.path().join("tree");
     install(program, &tree.join("usr/bin/dd-node"), EXECUTABLE_MODE)?;
+    install(
+        &out.join(NOTICES),
+        &tree.join("usr/share/doc/dd-node").join(NOTICES),
+        FILE_MODE,
+    )?;
     for (file, to) in FILES {
         install(&root().join(file), &tree.join(to), FILE_MODE)?;
     }
