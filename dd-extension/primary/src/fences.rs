@@ -93,7 +93,8 @@ pub(crate) struct Fences {
     pub(crate) process: ReplicaId,
     /// A check that took this long may predate the election of a successor.
     stale_after: Duration,
-    pub(crate) fences: Rounds,
+    /// The rounds of the fences themselves.
+    pub(crate) rounds: Rounds,
     pub(crate) checks: Rounds,
     /// The numbers of the fences that have not passed yet, and when each began.
     pending: Mutex<VecDeque<(u64, Instant)>>,
@@ -117,7 +118,7 @@ impl Fences {
         Self {
             process,
             stale_after,
-            fences: Rounds::default(),
+            rounds: Rounds::default(),
             checks: Rounds::default(),
             pending: Mutex::default(),
             passed: watch::Sender::new(Some(Passed::default())),
@@ -132,7 +133,7 @@ impl Fences {
 
     /// Begins a fence, which covers all commands that have run so far, and returns its number.
     pub(crate) fn begin(&self) -> u64 {
-        let number = self.fences.begin();
+        let number = self.rounds.begin();
         self.pending.lock().push_back((number, Instant::now()));
         number
     }
@@ -208,7 +209,7 @@ impl Fences {
 
     /// Waits until a fence that begins after this call has passed.
     pub(crate) async fn next(&self) -> Result<Passed, Closed> {
-        self.passed(self.fences.request()).await
+        self.passed(self.rounds.request()).await
     }
 
     /// Waits until the fence `number` or a later one has passed.
@@ -285,9 +286,9 @@ impl Fences {
         while Instant::now() < deadline() && timeout_at(deadline(), self.ended()).await.is_err() {}
     }
 
-    /// Returns whether the term has ended. Ends it if it has been unconfirmed for the `time` before
-    /// `now`, because the task that would notice that may not have been able to run.
-    pub(crate) fn has_ended(&self, now: Instant, time: Duration) -> bool {
+    /// Ends the term if it has been unconfirmed for the `time` before `now`, because the task that
+    /// would notice that may not have been able to run. Returns whether the term has ended.
+    pub(crate) fn end_if_unconfirmed(&self, now: Instant, time: Duration) -> bool {
         if self.confirmed_at().is_some_and(|at| now >= at + time) {
             self.passed.send_replace(None);
         }
@@ -319,9 +320,9 @@ mod tests {
         fences.end_check(&fences.begin_check());
         advance(seconds(4)).await;
         fences.pass(fence, 0, drop);
-        assert!(!fences.has_ended(Instant::now(), seconds(5)));
+        assert!(!fences.end_if_unconfirmed(Instant::now(), seconds(5)));
         fences.unconfirmed_for(seconds(5)).await;
         assert_eq!(began.elapsed(), seconds(5));
-        assert!(fences.has_ended(Instant::now(), seconds(5)));
+        assert!(fences.end_if_unconfirmed(Instant::now(), seconds(5)));
     }
 }

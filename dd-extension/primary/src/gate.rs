@@ -176,7 +176,7 @@ impl Gate {
 
     /// Asks for a fence over all commands that have run, without waiting for it.
     pub fn request_fence(&self) -> Round {
-        Round::Fence(self.fences.fences.request())
+        Round::Fence(self.fences.rounds.request())
     }
 
     /// Like [`request_fence`](Self::request_fence), for replies that show nothing but keys whose

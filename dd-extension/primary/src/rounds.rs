@@ -65,7 +65,7 @@ impl Tenure {
     async fn run_fences(&self) -> Result<Infallible, End> {
         type Passing<'s> = Pin<Box<dyn Future<Output = Result<(), End>> + Send + 's>>;
         let mut passing: Vec<Passing<'_>> = Vec::new();
-        self.fences.fences.request();
+        self.fences.rounds.request();
         loop {
             let mut delivery = pin!(self.deliver_next());
             let mut may_begin = false;
@@ -99,7 +99,7 @@ impl Tenure {
     async fn deliver_next(&self) -> Result<Option<Fence<'_>>, End> {
         let (store, config) = (&self.candidate.store, self.candidate.config);
         // A timeout also starts a fence.
-        let _ = timeout(config.probe, self.fences.fences.wanted()).await;
+        let _ = timeout(config.probe, self.fences.rounds.wanted()).await;
         let number = self.fences.begin();
         // Counting versions costs each write a little, and a role needs none.
         let versions = self.candidate.role.is_none().then(|| store.key_versions());
@@ -119,7 +119,7 @@ impl Tenure {
         };
         let fence = self.unless_retried(delivery.await).await?;
         if fence.is_none() {
-            self.fences.fences.request();
+            self.fences.rounds.request();
         }
         Ok(fence)
     }
@@ -157,7 +157,7 @@ impl Tenure {
             Some(()) => fences.pass(fence.number, fence.version, |time| {
                 self.candidate.record_fence(time);
             }),
-            None => drop(fences.fences.request()),
+            None => drop(fences.rounds.request()),
         }
         Ok(())
     }

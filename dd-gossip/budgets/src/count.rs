@@ -3,11 +3,11 @@
 
 use std::convert::Infallible;
 
-use crdt_core::{MaxRegister, PnCounter, ReplicaId, holds};
+use crdt_core::{MaxRegister, PnCounter, holds};
 use dd_gossip_replica::{Confirm, Consistency, Liveness, Replica, TooManyBarriers, UpdateError};
 use dd_gossip_types::{NodeId, Time};
 
-use crate::holdings::NOBODY;
+use crate::holdings::Held;
 use crate::keys::{CounterKind, counters};
 use crate::{Budget, Period, StockPeriod, StockState, gap_count, signed};
 
@@ -186,9 +186,9 @@ impl Count {
         let remaining = self.budget.remaining(replica, Period::Stock(closed));
         // A running process can still cancel its permits. All other units that processes hold may
         // never come back, so record them as lost.
-        let lost = |(holder, leased, reserved): (_, u64, u64)| match replica.liveness(holder) {
-            Liveness::Ended => leased.saturating_add(reserved),
-            Liveness::Up(_) | Liveness::Unreachable(_) => leased,
+        let lost = |held: Held| match replica.liveness(held.holder) {
+            Liveness::Ended => held.leased.saturating_add(held.reserved),
+            Liveness::Up(_) | Liveness::Unreachable(_) => held.leased,
         };
         let held = self.budget.held_in(replica, closed).into_iter();
         let written_off = held.map(lost).fold(0, u64::saturating_add);
@@ -196,10 +196,8 @@ impl Count {
         // Keep an overdraft, because the claim that caused it will return its units.
         self.open(replica, now, wall, saturate(remaining), Some(origin))?;
         if written_off > 0 {
-            let holding = (self.open_period(), written_off, 0);
-            let nobody = ReplicaId::from_bytes(NOBODY);
             self.budget
-                .record_holding(replica, now, nobody, Some(holding))?;
+                .write_off(replica, now, self.open_period(), written_off)?;
         }
         Ok(true)
     }

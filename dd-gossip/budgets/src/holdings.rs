@@ -21,8 +21,15 @@ const MAX_LISTED_STOCKS: usize = 4096;
 pub(super) const NOBODY: [u8; ReplicaId::LEN] = [0; ReplicaId::LEN];
 
 /// One process's share of an inventory budget: the budget's period, the units that the process has
-/// leased or is acquiring, and the units in its unfinished reservations.
+/// leased or is acquiring, and the units in its unfinished reservations. This is the stored form.
 pub(super) type Holding = (StockPeriod, u64, u64);
+
+/// The units of one period that a process holds.
+pub(super) struct Held {
+    pub(super) holder: ReplicaId,
+    pub(super) leased: u64,
+    pub(super) reserved: u64,
+}
 
 /// Maps the key of each inventory budget to the units that each replica holds.
 type Table = OrMap<Vec<u8>, LwwMap<[u8; ReplicaId::LEN], Holding>>;
@@ -64,7 +71,12 @@ impl Budget {
         let Some(Period::Stock(current)) = period else {
             return all;
         };
-        for (holder, leased, reserved) in self.held_in(replica, current) {
+        for Held {
+            holder,
+            leased,
+            reserved,
+        } in self.held_in(replica, current)
+        {
             let both = leased.saturating_add(reserved);
             match replica.liveness(holder) {
                 Liveness::Up(node) if node == replica.node() => {}
@@ -82,17 +94,19 @@ impl Budget {
 
     /// Returns the leased and reserved units of each process that belong to `period`. Reservations
     /// outlast a failed count, which has already written off the leases.
-    pub(super) fn held_in(
-        &self,
-        replica: &Replica,
-        period: StockPeriod,
-    ) -> Vec<(ReplicaId, u64, u64)> {
+    pub(super) fn held_in(&self, replica: &Replica, period: StockPeriod) -> Vec<Held> {
         let origin = self.origin(replica, period);
         let held = |(holder, holding): (ReplicaId, Option<Holding>)| match holding? {
-            (of, leased, reserved) if of == period => Some((holder, leased, reserved)),
-            (of, _, reserved @ 1..) if self.origin(replica, of) == origin => {
-                Some((holder, 0, reserved))
-            }
+            (of, leased, reserved) if of == period => Some(Held {
+                holder,
+                leased,
+                reserved,
+            }),
+            (of, _, reserved @ 1..) if self.origin(replica, of) == origin => Some(Held {
+                holder,
+                leased: 0,
+                reserved,
+            }),
             _ => None,
         };
         self.holders(replica).into_iter().filter_map(held).collect()
@@ -105,6 +119,18 @@ impl Budget {
         holders
             .map(|(holder, holding)| (ReplicaId::from_bytes(holder), holding.ok()))
             .collect()
+    }
+
+    /// Records `units` of `period` as lost, by giving them to a process that does not exist.
+    pub(super) fn write_off(
+        &self,
+        replica: &mut Replica,
+        now: Time,
+        period: StockPeriod,
+        units: u64,
+    ) -> Result<(), UpdateError> {
+        let nobody = ReplicaId::from_bytes(NOBODY);
+        self.record_holding(replica, now, nobody, Some((period, units, 0)))
     }
 
     /// Replaces the record of `holder`, or removes it if `holding` is `None`.

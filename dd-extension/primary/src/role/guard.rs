@@ -60,7 +60,9 @@ impl LeaderGuard {
         let roles = self.campaign.store().roles();
         roles.has_retired()
             || self.campaign.has_ended()
-            || self.fences.has_ended(roles.now(), ROLE_STEP_DOWN_TIME)
+            || self
+                .fences
+                .end_if_unconfirmed(roles.now(), ROLE_STEP_DOWN_TIME)
     }
 }
 
