@@ -13,7 +13,7 @@ use dd_processes::skip::skip;
 
 /// Pages with a block that starts nodes, and texts that its output must contain, in order.
 const RECIPES: &[(&str, &[&str])] = &[
-    ("README.md", &["(integer) 1", "2 of 3 up", "\"2\""]),
+    ("docs/redis.md", &["(integer) 1", "2 of 3 up", "\"2\""]),
     (
         "docs/primary.md",
         &["(integer) 2", "primary_node:a", "\"one\"", "(nil)"],
