@@ -60,8 +60,8 @@ fn start_proxy(folder: &Path, a: &str, b: &str) -> (Process, String) {
     let address = listen.to_string();
     for (documented, actual) in [
         ("127.0.0.1:22121", &*address),
-        ("a1:6379", a),
-        ("b1:6379", b),
+        ("a1:6378", a),
+        ("b1:6378", b),
     ] {
         assert!(config.contains(documented), "{documented}");
         config = config.replace(documented, actual);

@@ -160,7 +160,7 @@ def start_with_a_node_down(address: str) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         down = f"127.0.0.1:{closed.getsockname()[1]}"
-        example = example.replace("10.0.0.1:6379", down).replace("10.0.0.2:6379", address)
+        example = example.replace("10.0.0.1:6378", down).replace("10.0.0.2:6378", address)
         assert "10.0.0." not in example
         exec(example + "assert client.set('failover', 1)", {})
 

@@ -75,9 +75,12 @@ pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
         "kill -KILL $(docker inspect --format '{{.State.Pid}}' $(docker compose ps --quiet))",
     )?;
     queue.stop()?;
-    let exporter = documented("metrics.md", "redis_exporter --")?;
+    // Compose does not publish the ordinary port on the host.
+    let exporter = documented("metrics.md", "redis_exporter --")?
+        .replace("localhost", "$(resolve dd-redis-cache-1)");
     let script = format!(
-        "cd src/dd-extension/packaging/compose/secrets
+        "{HELPERS}
+        cd secrets
         redis_exporter() {{ start prometheus-redis-exporter \"$@\"; }}
         {exporter}
         eventually 'curl -s localhost:9121/metrics | grep -x \"redis_up 1\"'
