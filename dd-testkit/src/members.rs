@@ -31,6 +31,9 @@ pub struct Members {
     /// Changes the settings of each node when it starts.
     #[doc(hidden)]
     pub configure: fn(Swim) -> Swim,
+    /// Returns the delay of a reliable message, or `None` if its receiver ignores it.
+    #[doc(hidden)]
+    pub delay_of: fn(&[u8]) -> Option<Duration>,
     /// Number of packets sent, and their total size in bytes.
     pub sent: (u64, u64),
     /// Each node's last observed membership version and view of the members.
@@ -56,6 +59,7 @@ impl Members {
             of_nodes: None,
             region_of: |_| None,
             configure: |swim| swim,
+            delay_of: |_| Some(Duration::from_millis(25)),
             sent: (0, 0),
             last: vec![Default::default(); count],
             changes: Vec::new(),
@@ -253,8 +257,10 @@ impl Members {
             // Reliable messages are also delivered in order.
             let due = if message.lossy {
                 self.now + delay
+            } else if let Some(delay) = (self.delay_of)(&message.bytes) {
+                self.now + delay
             } else {
-                self.now + Duration::from_millis(25)
+                continue;
             };
             let message = Message {
                 to: Self::name(at),

@@ -124,7 +124,7 @@ fn a_proposal_to_remove_another_member_delays_a_removal() {
     members.kill(3);
     for _ in 0..20 {
         members.with(2, |swim, now| {
-            swim.handle_message(now, &Members::name(1), b"\x0dn0")
+            swim.handle_message(now, &Members::name(1), b"\x0d\x01n0")
                 .unwrap()
         });
         members.pass(SECOND);
@@ -160,5 +160,19 @@ fn removals_finish_while_a_node_joins_or_leaves_every_second() {
         for lost in 0..4 {
             assert_eq!(members.state(4, lost), Some(MemberState::Removed));
         }
+    }
+}
+
+#[test]
+fn a_removal_finishes_beside_older_members_and_behind_a_backlog() {
+    const PROPOSAL: u8 = 13;
+    let ignore_proposals: fn(&[u8]) -> _ =
+        |message| (message[0] != PROPOSAL).then_some(SECOND / 40);
+    for (delay_of, seconds) in [(ignore_proposals, 10), (|_| Some(3 * SECOND), 45)] {
+        let Rollout { mut members, .. } = Rollout::new(1, 4, 5);
+        members.delay_of = delay_of;
+        members.kill(3);
+        members.pass(seconds * SECOND);
+        assert_eq!(members.state(0, 3), Some(MemberState::Removed));
     }
 }

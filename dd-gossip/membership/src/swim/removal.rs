@@ -9,15 +9,19 @@
 //!    and an unchanged member list, the node removes the member.
 //!
 //! ```text
-//! proposal  = 13 name
+//! proposal  = 13 probes name
 //! objection = 14
 //! ```
+//!
+//! `probes` is the round's duration in probe intervals. A proposal blocks others for one more, in
+//! which the result spreads. These messages queue behind data, so a timeout doubles the duration.
 //!
 //! Older versions ignore a proposal, and so confirm it. Any node may propose, because no single one
 //! is sure to know that a member was replaced. This is not consensus: a proposal is soon forgotten,
 //! and joins, leaves and manual removals don't wait.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crdt_core::codec::{DecodeError, Writer};
@@ -29,12 +33,11 @@ use crate::roster::text;
 pub(super) const PROPOSAL: u8 = 13;
 pub(super) const OBJECTION: u8 = 14;
 
-/// Probe intervals for which a proposal blocks others: one for its round, and one for the result to
-/// spread.
-const BLOCKING_PROBES: u32 = 2;
-/// Maximum number of further probe intervals before a failed round is repeated. The number is
-/// random, so that two proposals don't keep blocking each other.
-const MAX_RETRY_PROBES: usize = 4;
+/// Maximum duration of a round, in probe intervals.
+const MAX_ROUND_PROBES: u8 = 64;
+/// The pause before a failed round is repeated, in hundredths of a probe interval. It is random, so
+/// that a round doesn't keep colliding with another proposal or with periodic joins.
+const RETRY_PAUSE: Range<usize> = 200..500;
 
 #[derive(Debug, Default)]
 pub(super) struct Removal {
@@ -49,8 +52,10 @@ struct Round {
     node: NodeId,
     members: Arc<BTreeSet<NodeId>>,
     ends_at: Time,
-    /// The members that may still confirm.
-    asked: BTreeSet<NodeId>,
+    probes: u8,
+    /// The members that may still confirm, each with the number of comparisons that it has to
+    /// complete first. The end of an earlier one would confirm an earlier list.
+    asked: BTreeMap<NodeId, usize>,
     /// The number of confirmations that are still needed.
     missing: usize,
 }
@@ -73,19 +78,27 @@ impl Swim {
         if now < self.removal.next_round_at {
             return;
         }
+        let last = self.removal.round.take();
         let Some(node) = self.due_removals(now).next() else {
             return;
         };
-        let probes = BLOCKING_PROBES + 1 + self.sync.rng.below(MAX_RETRY_PROBES) as u32;
-        self.removal.next_round_at = now + self.timing.probe * probes;
-        if !self.accept_proposal(now, &node) {
+        let timed_out = last.filter(|round| round.asked.len() >= round.missing);
+        let probes = timed_out.map_or(1, |round| MAX_ROUND_PROBES.min(2 * round.probes));
+        if probes == MAX_ROUND_PROBES {
+            tracing::warn!(target: LOG_TARGET, node = %self.local, member = %node, "no majority confirms the removal of a replaced member: check the links between the other members");
+        }
+        let pause = RETRY_PAUSE.start + self.sync.rng.below(RETRY_PAUSE.len());
+        let ends_at = now + self.timing.probe * probes.into();
+        self.removal.next_round_at = ends_at + self.timing.probe * pause as u32 / 100;
+        if !self.accept_proposal(now, &node, probes) {
             return;
         }
         let side: Vec<NodeId> = self.live_members().cloned().collect();
         let mut round = Round {
             members: Arc::clone(&self.states.members),
-            ends_at: now + self.timing.probe,
-            asked: BTreeSet::new(),
+            ends_at,
+            probes,
+            asked: BTreeMap::new(),
             // A side of exactly half needs all of its members.
             missing: Side::majority_of(self.states.members.len()).min(side.len()),
             node,
@@ -95,12 +108,11 @@ impl Swim {
             if peer == self.local || self.sync.legacy_peers.contains(&peer) {
                 round.missing = round.missing.saturating_sub(1);
             } else if self.connected.contains_key(&peer) {
-                // The end of an earlier comparison would confirm an earlier list.
-                if !self.sync.pending_comparisons.contains(&peer) {
-                    round.asked.insert(peer.clone());
-                }
+                let earlier = self.sync.unanswered.get(&peer).copied().unwrap_or(0);
+                round.asked.insert(peer.clone(), earlier);
                 let mut w = Writer::new();
                 w.byte(PROPOSAL);
+                w.byte(probes);
                 w.raw(round.node.as_str().as_bytes());
                 self.send(&peer, w);
                 self.send_summary(&peer, true);
@@ -111,7 +123,7 @@ impl Swim {
     }
 
     /// Records a proposal to remove `node`. Returns false if another one blocks it.
-    fn accept_proposal(&mut self, now: Time, node: &NodeId) -> bool {
+    fn accept_proposal(&mut self, now: Time, node: &NodeId, probes: u8) -> bool {
         if let Some((other, until)) = &self.removal.proposed
             && other != node
             && now < *until
@@ -119,7 +131,13 @@ impl Swim {
         {
             return false;
         }
-        self.removal.proposed = Some((node.clone(), now + self.timing.probe * BLOCKING_PROBES));
+        let mut until = now + self.timing.probe * u32::from(probes.min(MAX_ROUND_PROBES) + 1);
+        if let Some((same, earlier)) = &self.removal.proposed
+            && same == node
+        {
+            until = until.max(*earlier);
+        }
+        self.removal.proposed = Some((node.clone(), until));
         true
     }
 
@@ -127,12 +145,13 @@ impl Swim {
         &mut self,
         now: Time,
         from: &NodeId,
-        name: &[u8],
+        body: &[u8],
     ) -> Result<(), FrameError> {
+        let (probes, name) = body.split_first().ok_or(DecodeError::Invalid("proposal"))?;
         let node = text(name, MAX_NAME)?
             .parse()
             .map_err(|_| DecodeError::Invalid("node name"))?;
-        if !self.accept_proposal(now, &node) {
+        if !self.accept_proposal(now, &node, *probes) {
             let mut w = Writer::new();
             w.byte(OBJECTION);
             self.send(from, w);
@@ -149,8 +168,13 @@ impl Swim {
     /// Records that a comparison of rosters with `peer` has completed.
     pub(super) fn record_confirmation(&mut self, now: Time, peer: &NodeId) {
         if let Some(round) = &mut self.removal.round
-            && round.asked.remove(peer)
+            && now < round.ends_at
+            && let Some(earlier) = round.asked.remove(peer)
         {
+            if earlier > 0 {
+                round.asked.insert(peer.clone(), earlier - 1);
+                return;
+            }
             round.missing = round.missing.saturating_sub(1);
             self.remove_if_confirmed(now);
         }
@@ -158,7 +182,6 @@ impl Swim {
 
     fn remove_if_confirmed(&mut self, now: Time) {
         if let Some(round) = self.removal.round.take_if(|round| round.missing == 0)
-            && now < round.ends_at
             && round.members == self.states.members
             && self.due_removals(now).any(|node| node == round.node)
         {

@@ -62,7 +62,9 @@ pub(super) struct RosterSync {
     /// The nodes that run the first release, and must be sent every entry.
     pub(super) legacy_peers: BTreeSet<NodeId>,
     /// The nodes that we have asked for the entries we lack, and that have not sent `COMPLETE` yet.
-    pub(super) pending_comparisons: BTreeSet<NodeId>,
+    pending_comparisons: BTreeSet<NodeId>,
+    /// How many of our requests each node has not answered with `COMPLETE` yet.
+    pub(super) unanswered: BTreeMap<NodeId, usize>,
     pub(super) next_comparison: Option<Time>,
     /// Rate limiter for comparisons with newly connected nodes: the start of the current interval,
     /// and the number of comparisons in it.
@@ -78,6 +80,7 @@ impl RosterSync {
             hash_peers: BTreeSet::new(),
             legacy_peers: BTreeSet::new(),
             pending_comparisons: BTreeSet::new(),
+            unanswered: BTreeMap::new(),
             next_comparison: None,
             recent_comparisons: (Time::ZERO, 0),
             unsent_entries: BTreeMap::new(),
@@ -90,6 +93,7 @@ impl RosterSync {
         self.hash_peers.remove(node);
         self.legacy_peers.remove(node);
         self.pending_comparisons.remove(node);
+        self.unanswered.remove(node);
         self.unsent_entries.remove(node);
     }
 }
@@ -114,6 +118,7 @@ impl Swim {
         self.send(to, w);
         if wants_comparison {
             self.sync.pending_comparisons.insert(to.clone());
+            *self.sync.unanswered.entry(to.clone()).or_default() += 1;
         }
     }
 
@@ -336,6 +341,9 @@ impl Swim {
         let was_requested = self.sync.pending_comparisons.remove(from);
         if was_requested && (joined || !holds!("newcomers-do-not-join-each-other")) {
             self.join_as(Phase::Joined);
+        }
+        if let Some(count) = self.sync.unanswered.get_mut(from) {
+            *count = count.saturating_sub(1);
         }
         self.record_confirmation(now, from);
         Ok(())
