@@ -29,7 +29,7 @@ use crate::node::ports::Ports;
 use crate::node::running::Running;
 use crate::node::{leave_marker, startup};
 use crate::process::output::print_line;
-use crate::process::service_manager::{Starting, report_started};
+use crate::process::service_manager::{Starting, report_started, report_status};
 use crate::process::signals::Shutdown;
 use crate::process::{allocator, memory, open_files};
 
@@ -82,12 +82,12 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         tracing::warn!(target: LOG_TARGET, "{}", leave_marker::WAITING_MESSAGE);
         report_started("Has left its cluster: see `dd-node status`");
     }
-    let starting = Starting::begin()?;
+    let mut starting = Some(Starting::begin()?);
     let cluster = tokio::select! {
         biased;
         // Nothing has been written yet, so there is nothing to hand over.
         () = stop.requested() => return Ok(()),
-        cluster = join(&args, config, &credentials, waiting), if !has_left => cluster?,
+        cluster = join(&args, config, &credentials, waiting, &mut starting), if !has_left => cluster?,
         () = input.wait_for_quit(), if stops_on_quit => {
             print_line("ok bye".to_owned()).await;
             return Ok(());
@@ -291,6 +291,7 @@ async fn join(
     config: ClusterConfig,
     credentials: &Credentials,
     waiting: watch::Sender<String>,
+    starting: &mut Option<Starting>,
 ) -> Result<Cluster, Failure> {
     let config = match (&credentials.identity, &credentials.secret_file) {
         (Some(identity), _) => config.identity(identity.clone()),
@@ -313,7 +314,13 @@ async fn join(
         let Err(error @ JoinError::Copied { .. }) = joined else {
             return Ok(joined?);
         };
-        if waiting.send_replace(error.to_string()) != error.to_string() {
+        // A refused node has not started, so notify nobody, and let the service's start time out.
+        waiting.send_if_modified(|reason| {
+            *reason = error.to_string();
+            false
+        });
+        if starting.take().is_some() {
+            report_status("Its data directory is a copy: see `dd-node status`");
             tracing::error!(target: LOG_TARGET, "{error}");
         }
         tokio::time::sleep(COPY_RETRY_INTERVAL).await;

@@ -34,8 +34,7 @@ pub(crate) async fn report_join(mut wait_reason: watch::Receiver<String>) -> Inf
 }
 
 /// Runs from when `store` has loaded its data until it is ready or stops.
-pub(crate) async fn report_catch_up(store: Store, starting: Starting) {
-    let mut starting = Some(starting);
+pub(crate) async fn report_catch_up(store: Store, mut starting: Option<Starting>) {
     loop {
         match timeout(CATCH_UP_CHECK_INTERVAL, store.ready()).await {
             Ok(Ok(())) => break,

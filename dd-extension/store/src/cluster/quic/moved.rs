@@ -74,13 +74,24 @@ impl Network for QuicTransport {
 }
 
 /// Where a node's seeds lead.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Seeds {
-    /// To the node itself, and to no other saved member.
-    Own,
-    Others,
-    /// To no saved member yet, but one of them does not resolve.
-    Unresolved,
+#[derive(Clone, Copy)]
+struct Seeds {
+    has_self: bool,
+    /// Whether they include another saved member.
+    has_member: bool,
+    is_resolved: bool,
+}
+
+impl Seeds {
+    /// Returns whether the seeds are the node's own. A copy has to be sure of that, because a name
+    /// that does not resolve yet may lead to its original's cluster.
+    fn are_own(self, is_copy: bool) -> bool {
+        self.has_self && !self.has_member && (self.is_resolved || !is_copy)
+    }
+
+    fn are_undecided(self, is_copy: bool) -> bool {
+        !self.is_resolved && !self.has_member && !self.are_own(is_copy)
+    }
 }
 
 /// Clears the addresses in `saved`, or fails, if `node` seems to be a clone.
@@ -104,35 +115,36 @@ pub(super) async fn check_move(
     };
     let previous = previous.address.clone();
     let mut found = classify(seeds, advertise, saved, network).await;
-    let mut is_copy = folder.has_copy_marker()?;
+    let was_refused = folder.has_copy_marker()?;
+    let mut is_copy = was_refused;
     if !is_copy
-        && found != Seeds::Own
+        && !found.are_own(true)
         && timeout(PROBE_TIMEOUT, network.has_namesake_at(&previous)).await == Ok(true)
     {
         folder.write_copy_marker()?;
         is_copy = true;
     }
-    let mut has_member = false;
-    if found == Seeds::Unresolved {
+    let mut is_connected = false;
+    if !was_refused && found.are_undecided(is_copy) {
         log!(warn, %node, ?seeds, "{WAITING}");
         if let Some(progress) = progress {
             progress.send_replace(WAITING.to_owned());
         }
         let lookups = async {
-            while found == Seeds::Unresolved {
+            while found.are_undecided(is_copy) {
                 sleep(LOOKUP_INTERVAL).await;
                 found = classify(seeds, advertise, saved, network).await;
             }
         };
         let names: Vec<_> = saved.iter().map(|member| member.node.clone()).collect();
-        has_member = tokio::select! {
+        is_connected = tokio::select! {
             biased;
             _ = timeout(MAX_LOOKUP_WAIT, lookups) => false,
             () = network.accept_any(&names), if !is_copy => true,
         };
     }
     // A member that has connected may be a clone too. Either way, it has the right addresses.
-    if found == Seeds::Own || has_member || is_copy && seeds.is_empty() {
+    if found.are_own(is_copy) || is_connected || is_copy && seeds.is_empty() {
         log!(warn, %node, %previous, "this node's address has changed, so it only looks for its members at its seeds");
         saved.iter_mut().for_each(|member| member.address.clear());
         folder.remove_copy_marker()?;
@@ -152,30 +164,32 @@ async fn classify(
     saved: &[Member],
     network: &impl Network,
 ) -> Seeds {
-    let mut targets = seeds.to_vec();
-    let resolve = async {
-        let mut is_complete = true;
-        for seed in seeds {
-            let sockets = network.resolve(seed).await;
-            is_complete &= !sockets.is_empty();
+    let members = saved.iter().filter(|member| member.state.is_member());
+    let addresses: Vec<_> = members.map(|member| member.address.clone()).collect();
+    let ((targets, is_resolved), (members, _)) = tokio::join!(
+        resolve_all(seeds, network),
+        resolve_all(&addresses, network)
+    );
+    let is_own = |target: &String| target == advertise || network.is_own_socket(target);
+    Seeds {
+        has_self: targets.iter().any(is_own),
+        has_member: targets.iter().any(|it| members.contains(it) && !is_own(it)),
+        is_resolved,
+    }
+}
+
+/// Returns `addresses` with the sockets that they lead to, and whether each leads to one.
+async fn resolve_all(addresses: &[String], network: &impl Network) -> (Vec<String>, bool) {
+    let mut targets = addresses.to_vec();
+    let lookups = async {
+        let mut is_resolved = true;
+        for address in addresses {
+            let sockets = network.resolve(address).await;
+            is_resolved &= !sockets.is_empty();
             targets.extend(sockets);
         }
-        is_complete
+        is_resolved
     };
-    let is_complete = timeout(PROBE_TIMEOUT, resolve).await == Ok(true);
-    let is_own = |target: &String| target == advertise || network.is_own_socket(target);
-    let is_member = |target: &String| {
-        saved
-            .iter()
-            .any(|member| member.state.is_member() && member.address == *target)
-    };
-    if targets.iter().any(|it| is_member(it) && !is_own(it)) {
-        Seeds::Others
-    } else if targets.iter().any(is_own) {
-        Seeds::Own
-    } else if is_complete {
-        Seeds::Others
-    } else {
-        Seeds::Unresolved
-    }
+    let is_resolved = timeout(PROBE_TIMEOUT, lookups).await == Ok(true);
+    (targets, is_resolved)
 }

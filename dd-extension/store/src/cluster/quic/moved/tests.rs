@@ -14,7 +14,10 @@ struct Scripted {
 }
 
 impl Network for Scripted {
-    async fn resolve(&self, _: &str) -> Vec<String> {
+    async fn resolve(&self, address: &str) -> Vec<String> {
+        if address != "service" {
+            return vec![format!("socket of {address}")];
+        }
         let (after, socket) = self.seed_resolves;
         Vec::from_iter((self.began.elapsed().as_secs() >= after).then(|| socket.to_owned()))
     }
@@ -34,28 +37,37 @@ impl Network for Scripted {
 
 #[tokio::test(start_paused = true)]
 async fn a_moved_node_waits_a_minute_for_its_seeds_to_resolve() {
-    let members = Members::Found {
-        seeds: vec!["service".to_owned()],
-        advertise: "new a".to_owned(),
-        timing: SwimTiming::default(),
-        removal_grace: Duration::MAX,
-        is_disposable: false,
-        idle_timeout: Duration::ZERO,
-        quorum: BootstrapQuorum::Majority,
-        nodes: Some(2),
-        together: true,
-        region: None,
-    };
-    for (seed_resolves, member_connects, has_original, expected) in [
-        ((0, "old b"), NEVER, false, ("keeps", 0)),
-        ((9, "old b"), NEVER, false, ("keeps", 9)),
-        ((9, "new a"), NEVER, false, ("forgets", 9)),
-        ((NEVER, ""), NEVER, false, ("keeps", 60)),
-        ((NEVER, ""), 3, false, ("forgets", 3)),
-        ((9, "new a"), 3, true, ("forgets", 9)),
-        ((9, "old b"), 3, true, ("refuses", 9)),
-        ((0, "balancer"), NEVER, true, ("refuses", 0)),
+    for (seeds, seed_resolves, member_connects, has_original, expected) in [
+        ("service", (0, "old b"), NEVER, false, ("keeps", 0)),
+        ("service", (9, "old b"), NEVER, false, ("keeps", 9)),
+        ("service", (9, "new a"), NEVER, false, ("forgets", 9)),
+        ("service", (NEVER, ""), NEVER, false, ("keeps", 60)),
+        ("service", (NEVER, ""), 3, false, ("forgets", 3)),
+        ("service", (9, "new a"), 3, true, ("forgets", 9)),
+        ("service", (9, "old b"), 3, true, ("refuses", 9)),
+        ("service", (0, "balancer"), NEVER, true, ("refuses", 0)),
+        ("new a, service", (NEVER, ""), NEVER, false, ("forgets", 0)),
+        ("new a, service", (NEVER, ""), NEVER, true, ("refuses", 60)),
+        (
+            "new a, service",
+            (9, "socket of old b"),
+            NEVER,
+            true,
+            ("refuses", 9),
+        ),
     ] {
+        let members = Members::Found {
+            seeds: seeds.split(", ").map(str::to_owned).collect(),
+            advertise: "new a".to_owned(),
+            timing: SwimTiming::default(),
+            removal_grace: Duration::MAX,
+            is_disposable: false,
+            idle_timeout: Duration::ZERO,
+            quorum: BootstrapQuorum::Majority,
+            nodes: Some(2),
+            together: true,
+            region: None,
+        };
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut saved = ["a", "b"].map(|name| {
