@@ -45,7 +45,7 @@ impl<'s, S: AsyncRead + Unpin> Backlog<'s, S> {
             client,
             chunks: VecDeque::new(),
             meter: Meter::default(),
-            buffered: shared.limits.buffered.share(),
+            buffered: shared.limits.backlogs.share(),
             retry: None,
             stream,
         }
@@ -56,11 +56,11 @@ impl<'s, S: AsyncRead + Unpin> Backlog<'s, S> {
         self.chunks.len() * CHUNK
     }
 
-    /// Reserves room for another chunk. All clients together must buffer less than stalled ones
-    /// may, because reservations alone would take the process to its ceiling.
+    /// Reserves room for another chunk. All backlogs together get a share of the memory
+    /// limit, because reservations alone would take the process to its ceiling.
     fn reserve_chunk(&mut self) -> bool {
         let size = self.size() + CHUNK;
-        let total = self.shared.limits.buffered.total() as u64;
+        let total = self.shared.limits.backlogs.total() as u64;
         let limit = self.shared.raw.data_limit();
         size <= MAX_REQUEST
             && limit.is_none_or(|limit| total < limit / 100 * MAX_STALLED_PERCENT)

@@ -28,6 +28,8 @@ pub(crate) struct ClientLimits {
     pub(crate) client_count: Arc<AtomicUsize>,
     pub(crate) max_clients: usize,
     pub(crate) buffered: BufferLimit,
+    /// The commands of clients that don't read their replies yet.
+    pub(crate) backlogs: BufferLimit,
     pub(crate) handshakes: Semaphore,
     pub(crate) idle: Option<Duration>,
     pub(crate) last_refusal: LastRefusal,
@@ -43,6 +45,7 @@ impl ClientLimits {
             client_count,
             max_clients: config.clients,
             buffered: BufferLimit::default(),
+            backlogs: BufferLimit::default(),
             handshakes: Semaphore::new(MAX_HANDSHAKES),
             idle: config.idle,
             last_refusal: LastRefusal::default(),

@@ -29,7 +29,8 @@ const MAX_SPARED_BYTES: usize = 128 * 1024;
 /// a TCP retransmission, and the cache shrinks by at most a point per check.
 const STALLED_CHECKS: usize = 5;
 /// Percentage of the memory limit that the output of such clients may take in a shrinking cache. A
-/// full cache is often close to shrinking by itself, and a few replies don't matter.
+/// full cache is often close to shrinking by itself, and a few replies don't matter. The backlogs
+/// of unread pipelines get as much, and so do the unread lines of `MONITOR`.
 pub(crate) const MAX_STALLED_PERCENT: u64 = 10;
 
 impl Shared {

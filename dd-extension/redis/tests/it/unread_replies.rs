@@ -32,6 +32,11 @@ async fn send(client: &mut DuplexStream, commands: &[u8]) -> usize {
 #[tokio::test(start_paused = true)]
 async fn unread_pipelines_share_a_tenth_of_the_memory_limit() {
     let node = Node::alone(LIMIT).await;
+    // A large reply that has been read takes none of it.
+    let mut idle = node
+        .stalled(b"SETRANGE large 2000000 x\r\nGET large\r\n")
+        .await;
+    idle.read_exact(&mut vec![0; 2_000_000]).await.unwrap();
     let (commands, expected) = pipeline(LIMIT * 7 / 100);
     let (mut first, mut second) = (node.stalled(b"").await, node.stalled(b"").await);
     assert_eq!(send(&mut first, &commands).await, commands.len());
