@@ -183,16 +183,16 @@ impl Tenure {
             {
                 continue;
             }
-            if let Some(node) = self.fences.beats.behind_broken_link(silence)
+            if candidate.has_expired_certificate() {
+                if expired_at.is_some_and(|at| self.fences.beats.has_successor_since(at)) {
+                    break End::Expired;
+                }
+            } else if let Some(node) = self.fences.beats.behind_broken_link(silence)
                 && holds!("broken-link-moves-the-primary")
             {
                 let term = TermId::of(&self.term);
                 candidate.broken_link.send_replace(Some(term));
                 break End::BrokenLink(node);
-            } else if expired_at.is_some_and(|at| self.fences.beats.has_successor_since(at))
-                && candidate.has_expired_certificate()
-            {
-                break End::Expired;
             }
         };
         *candidate.handed_over_at.lock() = Some(Instant::now());

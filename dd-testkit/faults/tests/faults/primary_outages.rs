@@ -103,8 +103,12 @@ fn a_primary_whose_certificate_has_expired_hands_over_and_campaigns_last() {
 #[test]
 fn a_primary_only_hands_over_once_another_certificate_is_valid() {
     with_primary(Scenario::new(3), async |cluster| {
-        let mut client = admitted(cluster, 1).await;
+        let mut client = admitted(cluster, 2).await;
         (0..3).for_each(|node| cluster.set_certificate_expired(node, true));
+        // Node 1 loses its link, and can't open another.
+        cluster.cut(0, 1);
+        cluster.wait(3).await;
+        cluster.heal();
         cluster.wait(30).await;
         assert_eq!(try_ask(&mut client, "INCR id").await.unwrap().item(), 1);
         assert_eq!(cluster.primary_of(2), Some((0, 1)));

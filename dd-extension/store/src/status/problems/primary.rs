@@ -32,7 +32,7 @@ impl Diagnosis<'_> {
             PrimaryOutage::Unreachable(_)
                 if self.status.certificate == Some(CertificateState::Over) =>
             {
-                "Renew this node's certificate, and the primary's if that has expired too. Restart \
+                "Renew the primary's certificate if it has expired too, and then this node's. Restart \
                  no node before that, because only the existing connections still work"
             }
             PrimaryOutage::Unreachable(_) => {
