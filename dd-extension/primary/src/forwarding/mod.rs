@@ -199,7 +199,11 @@ impl Primary {
         let _turn = self.dial_queue.wait_for_turn(client).await?;
         let dialed = self.connect(remote, Purpose::Client(addresses)).await;
         match dialed {
-            Ok(_) => self.dial_queue.record_success(),
+            Ok(_) => {
+                self.dial_queue.record_success();
+                // An overloaded primary may time probes out while it still accepts clients.
+                *self.probes.failure.lock() = None;
+            }
             Err(DialError::Failed(_)) => self.probes.is_wanted.notify_one(),
             Err(DialError::Declined) => {}
         }

@@ -22,7 +22,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct Probes {
     pub(super) is_wanted: Notify,
-    /// Why the latest probe of the current primary failed, if it did.
+    /// Why the latest probe of the current primary failed, unless a dial has succeeded since.
     pub(super) failure: Mutex<Option<PrimaryOutage>>,
 }
 
