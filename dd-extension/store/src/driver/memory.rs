@@ -27,10 +27,10 @@ impl Driver {
         let policy = self
             .store
             .update_memory_policy(now, replica, is_disk_sick, snapshots);
-        self.store
-            .membership
-            .all_count_subscribers
-            .store(replica.all_members_count_subscribers(), Relaxed);
+        self.store.membership.all_count_subscribers.store(
+            !policy.misses_writes && replica.all_members_count_subscribers(),
+            Relaxed,
+        );
         replica.set_disk_sick(now, is_disk_sick);
         let memory = &self.store.memory;
         replica.set_memory_policy(

@@ -320,6 +320,8 @@ pub(crate) struct Policy {
     pub(crate) pauses_removals: bool,
     /// Ignore the writes of peers, and request them again later.
     pub(crate) pauses_intake: bool,
+    /// The writes of peers may not arrive for now, for that reason or for lack of room to catch up.
+    pub(crate) misses_writes: bool,
     /// Give the transfers to peers most of the time while the store changes, so that they end before
     /// their snapshots have grown.
     pub(crate) hurries_transfers: bool,
@@ -417,6 +419,7 @@ impl Policy {
             slows_writers: waits.local_changes || is_critical && readings.can_evict,
             pauses_removals,
             pauses_intake,
+            misses_writes: pauses_intake || readings.cannot_catch_up,
             hurries_transfers: readings.snapshots.is_sending && readings.reaches(SHRINK_PERCENT),
             abandons_transfers,
             revokes_views: readings.reaches(SHRINK_PERCENT),
