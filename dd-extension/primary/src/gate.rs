@@ -47,7 +47,7 @@ pub enum Round {
 /// * run a command only while the gate [is open](Self::is_open), and a write only while it
 ///   [admits writes](Self::admits_writes);
 /// * give a blocking command an element only while it [may deliver](Self::may_deliver) one;
-/// * wait for a [`fence`](Self::fence) before it sends anything, and limit the writes that it runs
+/// * wait for a [`Round`] before it sends anything, and limit the writes that it runs
 ///   meanwhile;
 /// * close the connection after its last reply once the gate is [`closing`](Self::closing), and at
 ///   once when the term has [`ended`](Self::ended).
@@ -159,18 +159,6 @@ impl Gate {
                 fences.checked(next).await?;
             }
         }
-        Ok(())
-    }
-
-    /// Waits until it is safe to send the replies of all commands that have run.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Closed`] if the term has ended. The replies must then be dropped.
-    pub async fn fence(&mut self) -> Result<(), Closed> {
-        let round = self.request_fence();
-        self.wait_for(round).await?;
-        self.record_release(round);
         Ok(())
     }
 

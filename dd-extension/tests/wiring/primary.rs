@@ -80,10 +80,10 @@ fn a_reset_of_the_replica_ends_the_term() {
     simulate(async |machine| {
         let [a, _b, c] = machine.listed(ALL, StoreConfig::default()).await;
         let port = open_port(&c, 3);
-        let mut gate = connect(&port).await;
+        let gate = connect(&port).await;
         corrupt(machine, &a.store).await;
         until(|| repairs(&c.store) == 1 && c.store.is_ready()).await;
-        assert_eq!(soon(gate.fence()).await, Err(Closed));
+        assert_eq!(soon(gate.wait_for(gate.request_fence())).await, Err(Closed));
         drop(gate);
         connect(&port).await;
         assert_eq!(port.status().primary, Some((id("c"), 2)));
@@ -170,7 +170,7 @@ fn a_stopping_primary_lets_its_connections_finish() {
                 .await
                 .is_err()
         );
-        assert_eq!(gate.fence().await, Ok(()));
+        assert_eq!(gate.wait_for(gate.request_fence()).await, Ok(()));
         assert!(port.status().fence_time.is_some());
         let ((), took) = timed(gate.ended()).await;
         assert!(
