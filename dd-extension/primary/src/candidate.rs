@@ -13,6 +13,9 @@ use tokio::time::Instant;
 
 use crate::{Authenticator, Config, Route};
 
+/// Minimum time between two handovers of one process. If no node reaches all
+/// others, the role would otherwise keep moving.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a node's certificate must remain valid to be worth a handover. Certificates that were
 /// issued together expire seconds apart.
 const MIN_VALIDITY: Duration = Duration::from_secs(60);
@@ -57,6 +60,11 @@ impl Candidate {
             handed_over_at: Mutex::default(),
             authenticator: None,
         }
+    }
+
+    pub(crate) fn has_recently_handed_over(&self) -> bool {
+        let last = *self.handed_over_at.lock();
+        last.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
     }
 
     pub(crate) async fn term(&self) -> TermView {

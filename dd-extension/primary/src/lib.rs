@@ -270,6 +270,11 @@ impl Primary {
         self.must_stop_listening.subscribe()
     }
 
+    /// Returns whether this process has handed over too recently to do so again for a broken link.
+    pub fn has_recently_handed_over(&self) -> bool {
+        self.candidate.has_recently_handed_over()
+    }
+
     /// Returns the state of the port.
     pub fn status(&self) -> PrimaryStatus {
         self.candidate.status.lock().clone()

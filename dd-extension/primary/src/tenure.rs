@@ -23,9 +23,6 @@ const CLOSE_AFTER_PROBES: u32 = 5;
 /// Probe intervals without a beat after which the primary hands over. A member that has failed is
 /// suspected before then.
 const HANDOVER_AFTER_PROBES: u32 = 12;
-/// Minimum time between two such handovers of one process. If no node reaches all
-/// others, the role would otherwise keep moving.
-const HANDOVER_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The reason why a tenure ends.
 #[derive(Debug, thiserror::Error)]
@@ -177,10 +174,7 @@ impl Tenure {
             // Only later beats count, because all certificates may have expired together.
             let expired_at = candidate.has_expired_certificate().then(Instant::now);
             sleep(candidate.config.probe / 2).await;
-            let last = *candidate.handed_over_at.lock();
-            if last.is_some_and(|at| at.elapsed() < HANDOVER_INTERVAL)
-                && holds!("handovers-are-rate-limited")
-            {
+            if candidate.has_recently_handed_over() && holds!("handovers-are-rate-limited") {
                 continue;
             }
             if candidate.has_expired_certificate() {

@@ -197,6 +197,11 @@ impl Process {
         self.started.get()?.primary.status().primary
     }
 
+    pub(crate) fn has_recently_handed_over(&self) -> bool {
+        let started = self.started.get();
+        started.is_some_and(|it| it.primary.has_recently_handed_over())
+    }
+
     async fn close_primary_port(&self) {
         if let Some(started) = self.started.get() {
             started.primary.stop().await;

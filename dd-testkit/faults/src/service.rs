@@ -224,7 +224,7 @@ impl Service {
         while from + PATIENCE <= self.world.now() {
             let next = all.iter().find(|it| it.at >= from);
             let has_leader = next.is_some_and(|it| it.at <= from + PATIENCE);
-            let excuse = excuse(demand.role_outage.as_ref(), from);
+            let excuse = excuse(demand.role_outage.as_ref(), from + PATIENCE);
             self.expect(excuse, has_leader, NO_LEADER, (from, next));
             from += PATIENCE;
         }

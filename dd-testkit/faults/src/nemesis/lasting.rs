@@ -146,8 +146,10 @@ impl Nemesis {
         let ends = [node, others[0]];
         if fault == LastingFault::BrokenLink && ends.contains(&primary) {
             // A process only hands over once in ten minutes.
-            let started_at = world.process(primary).map_or(since, |it| it.started_at);
-            let until = match world.had_broken_link(primary, started_at) {
+            let has_handed_over = world.process(primary).is_some_and(|it| {
+                it.has_recently_handed_over() && world.had_broken_link(primary, it.started_at)
+            });
+            let until = match has_handed_over {
                 true => Duration::MAX,
                 false => since + LINK_HANDOVER.end,
             };

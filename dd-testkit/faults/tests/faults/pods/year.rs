@@ -188,7 +188,7 @@ impl Service<'_> {
             written.expect("the store runs");
             wait(6).await;
             let mut before = 0;
-            // After each seal, the nodes tell each other all seals once. Leave that out.
+            // A new connection carries all seals once. Leave that out.
             for write in 0..2 * WRITES {
                 if write == WRITES {
                     before = bytes_sent();
