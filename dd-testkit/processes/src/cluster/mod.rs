@@ -150,6 +150,20 @@ impl Cluster {
         Ok(())
     }
 
+    /// Lets a further node join, write and leave. The cluster must have a [`Settings::secret`].
+    pub fn add_former_member(&self, name: &str) -> Result<()> {
+        let mut command = self
+            .settings
+            .command(name, self.folder.path(), &self.listen)?;
+        command.env("DD_NODE_LISTEN", "127.0.0.1:0");
+        let mut node = Node::run("former", &mut command, &self.settings)?;
+        node.await_serving()?;
+        node.ask("ready")?;
+        node.ask("add former-members 1")?;
+        ensure!(node.stop_with("leave")?, "{name} did not exit cleanly");
+        Ok(())
+    }
+
     /// Returns the addresses through which node `at` joins.
     fn seeds(&self, at: usize) -> Result<Vec<SocketAddr>> {
         if let Some(seeds) = &self.settings.seeds {

@@ -26,7 +26,8 @@ impl PollTimeout {
         Self::after(TIMEOUT)
     }
 
-    pub(super) fn after(limit: Duration) -> Self {
+    /// Starts a timeout of `limit`.
+    pub fn after(limit: Duration) -> Self {
         Self {
             began: Instant::now(),
             limit,

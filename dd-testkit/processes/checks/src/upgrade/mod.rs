@@ -19,7 +19,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, ValueEnum};
 use dd_processes::LAST_RELEASE;
 use dd_processes::cargo::{Profile, build};
-use dd_processes::cluster::{Cluster, NODES, Settings, info};
+use dd_processes::cluster::{Cluster, NODES, PollTimeout, Settings, fetch_json, info};
 
 use load::{Load, Ready, Tally, send};
 use workload::{CACHE_PREFIX, Kind, SHARED_COUNTER, SHORT_TTL_MS, Workload, Write};
@@ -29,6 +29,8 @@ const MB: u64 = 1_000_000;
 const LOAD_TIME: Duration = Duration::from_secs(1);
 /// Time for the last tokens to expire, with a margin for differences between the nodes' clocks.
 const EXPIRY_TIME: Duration = Duration::from_millis(SHORT_TTL_MS + 500);
+/// Time in which the incarnations of members that have left must be sealed.
+const SEALING_TIMEOUT: Duration = Duration::from_secs(300);
 /// Number of keys that are written between two checks of how full the store is.
 const FILL_BATCH: usize = 50;
 
@@ -47,6 +49,9 @@ pub(crate) struct Upgrade {
     /// Build the nodes like the tests, instead of for release
     #[arg(long)]
     debug: bool,
+    /// How many nodes have joined and left before the upgrade. Over 16 change the form of commits
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    former_members: u64,
     /// What the store holds when the upgrade begins
     #[arg(long, value_enum, default_value_t = Store::Small)]
     store: Store,
@@ -112,6 +117,7 @@ impl Upgrade {
             secret: Some("upgrade"),
             disks: true,
             redis: true,
+            status_pages: self.former_members > 0,
             primary: primary::is_supported_by(&old)?,
             relays: false,
             fast_probes: false,
@@ -125,6 +131,9 @@ impl Upgrade {
         cluster.spawn_all()?;
         for at in cluster.all() {
             cluster.ready_client(at)?;
+        }
+        if self.former_members > 0 {
+            self.age(cluster).context("adding former members")?;
         }
         let mut workloads = Vec::from_iter((0..NODES.len()).map(|n| Workload::new(n, self.seed)));
         self.fill(cluster, &mut workloads)
@@ -157,6 +166,24 @@ impl Upgrade {
             Store::HalfFull => vec![limit],
             Store::FullCache => vec![limit, format!("--evict={CACHE_PREFIX}")],
         }
+    }
+
+    fn age(&self, cluster: &mut Cluster) -> Result<()> {
+        (0..self.former_members)
+            .try_for_each(|n| cluster.add_former_member(&format!("pod-{n}")))?;
+        let timeout = PollTimeout::after(SEALING_TIMEOUT);
+        for node in cluster.nodes() {
+            loop {
+                let status = fetch_json(node.page()?, "/status.json")?;
+                let sealed = status["sealed"].as_u64();
+                let sealed = sealed.context("the status does not count seals")?;
+                if sealed >= self.former_members {
+                    break;
+                }
+                timeout.wait(format_args!("only {sealed} were sealed"))?;
+            }
+        }
+        Ok(())
     }
 
     fn fill(&self, cluster: &mut Cluster, workloads: &mut [Workload]) -> Result<()> {
@@ -261,6 +288,14 @@ impl Upgrade {
         cluster.ready_client(at)?;
         ready.set(Some(cluster.node(at)?.redis()?.to_owned()));
         let took = began.elapsed();
+        // The node would fetch its data from the others, which hides this from the clients.
+        for file in cluster.data(at).read_dir()? {
+            let name = file?.file_name();
+            ensure!(
+                !name.to_string_lossy().starts_with("aside-"),
+                "the node could not read its data file, and kept it as {name:?}"
+            );
+        }
         sleep(LOAD_TIME);
         Ok(took)
     }
