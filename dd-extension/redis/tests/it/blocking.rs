@@ -364,7 +364,7 @@ mod slow {
         };
         // Spread the keys over several clients. A single command with all of them takes seconds in a
         // debug build, which the node would treat as a stall.
-        const CLIENTS: usize = 20;
+        const CLIENTS: usize = 200;
         let mut workers = Vec::new();
         for index in 0..CLIENTS {
             let numbers = (index..MAX_WAITED).step_by(CLIENTS);
