@@ -33,6 +33,8 @@ pub(crate) struct Startup {
     has_data: bool,
     /// Whether it started without events, either from its disk or from its driver.
     started_empty: bool,
+    /// Whether a sync has completed that gave it events, and with them all marks of their source.
+    pub(crate) has_synced: bool,
     /// Events that the replica [needs in any case](crate::Replica::require_for_catch_up).
     required: Context,
     /// Whether the members [refuse this node](crate::Replica::set_refused).
@@ -57,6 +59,7 @@ impl Startup {
             is_caught_up: has_joined && is_only_member,
             has_data: false,
             started_empty: !has_events(here),
+            has_synced: false,
             required: Context::new(),
             is_refused: false,
             has_waited: false,

@@ -98,8 +98,9 @@ impl Core {
             || seals_running_peer()
     }
 
-    /// Returns true if this replica is still loading, and has received nothing from a cluster other
-    /// than that of `peer`, whose context is `theirs`. It then has no marks yet, and may be reset.
+    /// Returns true if this replica has not completed its first sync, and is not loading from a
+    /// cluster other than that of `peer`, whose context is `theirs`. It then has no marks yet, and
+    /// may be reset.
     fn follows_any_source(&self, peer: ReplicaId, theirs: &Context) -> bool {
         let is_other_source = |process: &Process| {
             process.replica != peer
@@ -107,8 +108,10 @@ impl Core {
                 && are_foreign(&process.reported, theirs)
                 && holds!("loading-node-keeps-its-source")
         };
+        let has_marks = is_established(self.keys.context())
+            || self.startup.has_synced && holds!("loaded-node-keeps-its-data");
         self.startup.is_loading()
-            && !is_established(self.keys.context())
+            && !has_marks
             && !self.peers.processes().any(is_other_source)
             && holds!("loading-node-obeys-seals")
     }

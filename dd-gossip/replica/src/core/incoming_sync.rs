@@ -473,6 +473,7 @@ impl Core {
             peer.sync_attempts = 0;
         }
         let process = self.peers.process_mut(node)?;
+        self.startup.has_synced |= process.catch_up.brought > 0;
         process.record_reported(context);
         process.control.add(ControlFrame::Ack(end.sync));
         process.catch_up.asked = None;

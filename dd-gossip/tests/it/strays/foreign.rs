@@ -112,6 +112,28 @@ fn an_outvoted_node_feeds_no_emptied_member() {
     }
 }
 
+/// The cluster has no mark that is in effect, like one that has just started.
+#[test]
+fn a_new_node_keeps_what_it_has_loaded_when_its_source_returns_as_a_stray() {
+    let mut world = World::new("abc", Phase::Joined);
+    world.start("d", "abcd", Phase::Searching, None);
+    let view = world.view("abcd", Phase::Joined);
+    let now = world.net.now;
+    world.net["a"].handle_membership(now, &view);
+    world.net.connect("a", "d");
+    world.net.run(MINUTE / 4);
+    assert_eq!(world.holders("of b"), "abcd");
+    Mistake::EmptiedFounder.make(&mut world, 2 * DAY);
+    assert!(!world.net["d"].is_caught_up());
+
+    world.meet("ad");
+    assert_eq!(world.nodes(Replica::is_damaged), "");
+    assert_eq!(world.refused_by("d"), "a");
+    world.meet("abcd");
+    assert_eq!(world.holders("of b"), "bcd");
+    assert_eq!(world.nodes(Replica::is_current), "bcd");
+}
+
 #[test]
 fn new_nodes_do_not_help_a_stray_to_outvote_the_cluster() {
     for first in WITH_AND_WITHOUT_MARK {
