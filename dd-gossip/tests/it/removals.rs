@@ -106,19 +106,6 @@ fn split_brains(size: usize, overlap: u32, spread: usize, moves: bool) -> Vec<u6
 }
 
 #[test]
-fn a_partition_beside_new_pods_leaves_at_most_one_majority() {
-    for overlap in [5, 65] {
-        for (size, spread, moves) in [(5, 0, true), (5, 10, false), (4, 10, false), (4, 0, false)] {
-            let seeds = split_brains(size, overlap, spread, moves);
-            assert_eq!(
-                seeds, [0; 0],
-                "{size} nodes for {overlap} s, within {spread} s"
-            );
-        }
-    }
-}
-
-#[test]
 fn a_proposal_to_remove_another_member_delays_a_removal() {
     let Rollout { mut members, .. } = Rollout::new(1, 4, 5);
     members.kill(3);
@@ -135,35 +122,6 @@ fn a_proposal_to_remove_another_member_delays_a_removal() {
 }
 
 #[test]
-fn removals_finish_while_a_node_joins_or_leaves_every_second() {
-    for has_regions in [false, true] {
-        let mut members = Members::new(64, SwimTiming::default(), 1);
-        members.of_nodes = Some(20);
-        if has_regions {
-            members.region_of = |at| ["eu", "us"][at % 2].parse().ok();
-        }
-        (0..20).for_each(|at| add(&mut members, at));
-        members.pass(60 * SECOND);
-        (0..4).for_each(|at| members.kill(at));
-        members.pass(15 * SECOND);
-        (20..24).for_each(|at| add(&mut members, at));
-        for visitor in 24..64 {
-            add(&mut members, visitor);
-            members.pass(SECOND);
-            members.with(visitor, |swim, now| swim.leave(now));
-            members.pass(SECOND);
-            members.kill(visitor);
-            if (0..4).all(|lost| members.state(4, lost) == Some(MemberState::Removed)) {
-                break;
-            }
-        }
-        for lost in 0..4 {
-            assert_eq!(members.state(4, lost), Some(MemberState::Removed));
-        }
-    }
-}
-
-#[test]
 fn a_removal_finishes_beside_older_members_and_behind_a_backlog() {
     const PROPOSAL: u8 = 13;
     let ignore_proposals: fn(&[u8]) -> _ =
@@ -174,5 +132,53 @@ fn a_removal_finishes_beside_older_members_and_behind_a_backlog() {
         members.kill(3);
         members.pass(seconds * SECOND);
         assert_eq!(members.state(0, 3), Some(MemberState::Removed));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_partition_beside_new_pods_leaves_at_most_one_majority() {
+        for overlap in [5, 65] {
+            for (size, spread, moves) in
+                [(5, 0, true), (5, 10, false), (4, 10, false), (4, 0, false)]
+            {
+                let seeds = split_brains(size, overlap, spread, moves);
+                assert_eq!(
+                    seeds, [0; 0],
+                    "{size} nodes for {overlap} s, within {spread} s"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn removals_finish_while_a_node_joins_or_leaves_every_second() {
+        for has_regions in [false, true] {
+            let mut members = Members::new(64, SwimTiming::default(), 1);
+            members.of_nodes = Some(20);
+            if has_regions {
+                members.region_of = |at| ["eu", "us"][at % 2].parse().ok();
+            }
+            (0..20).for_each(|at| add(&mut members, at));
+            members.pass(60 * SECOND);
+            (0..4).for_each(|at| members.kill(at));
+            members.pass(15 * SECOND);
+            (20..24).for_each(|at| add(&mut members, at));
+            for visitor in 24..64 {
+                add(&mut members, visitor);
+                members.pass(SECOND);
+                members.with(visitor, |swim, now| swim.leave(now));
+                members.pass(SECOND);
+                members.kill(visitor);
+                if (0..4).all(|lost| members.state(4, lost) == Some(MemberState::Removed)) {
+                    break;
+                }
+            }
+            for lost in 0..4 {
+                assert_eq!(members.state(4, lost), Some(MemberState::Removed));
+            }
+        }
     }
 }
