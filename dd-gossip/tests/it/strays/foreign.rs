@@ -112,6 +112,26 @@ fn an_outvoted_node_feeds_no_emptied_member() {
     }
 }
 
+#[test]
+fn a_stray_does_not_reset_a_node_in_the_middle_of_its_first_sync() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    (0..5000).for_each(|key| world.write("a", &key.to_string()));
+    Mistake::EmptiedFounder.make(&mut world, 2 * DAY);
+    world.start("b", "abc", Phase::Joined, None);
+    world.net.connect("b", "c");
+    while world.net["b"].status().keys == 0 {
+        world.net.deliver_one().unwrap();
+    }
+    world.net.pause_link("c", "b");
+    assert!(world.net["b"].status().keys < 5000);
+    let (view, now) = (world.view("abc", Phase::Joined), world.net.now);
+    world.net["a"].handle_membership(now, &view);
+    world.net.connect("a", "b");
+    world.net.run_millis(500);
+    assert_eq!(world.nodes(Replica::is_damaged), "");
+    assert_eq!(world.refused_by("b"), "a");
+}
+
 /// The cluster has no mark that is in effect, like one that has just started.
 #[test]
 fn a_new_node_keeps_what_it_has_loaded_when_its_source_returns_as_a_stray() {

@@ -277,7 +277,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("new-mark-has-no-effect", "a mark only counts once its cluster could have sealed", Test("dd-gossip", "an_outdated_node_that_happens_to_bootstrap_is_reset")),
     rule("loading-node-obeys-seals", "a loading node is reset although it lacks the marks", Test("dd-gossip", "an_emptied_node_that_writes_under_a_sealed_id_is_reset")),
     rule("loaded-node-keeps-its-data", "a node that has loaded a cluster's data is not reset by another cluster", Test("dd-gossip", "a_new_node_keeps_what_it_has_loaded_when_its_source_returns_as_a_stray")),
-    rule("loading-node-keeps-its-source", "a loading node is not reset by a peer that is foreign to its source", Test("dd-gossip", "an_outvoted_node_feeds_no_emptied_member")),
+    rule("loading-node-keeps-its-source", "a loading node is not reset by a peer that is foreign to its source", Test("dd-gossip", "a_stray_does_not_reset_a_node_in_the_middle_of_its_first_sync")),
     rule("refused-peer-is-not-awaited", "nothing waits for a peer with foreign data", Test("dd-gossip", "quorums_and_expiry_do_not_wait_for_a_refused_member")),
     rule("refusal-ends-with-conflict", "a refused peer is accepted again when the marks match", Test("dd-gossip", "a_refusal_ends_when_the_missing_mark_arrives")),
     rule("outvoted-node-sends-no-data", "a node that most members refuse sends no data", Test("dd-gossip", "an_outvoted_node_feeds_no_emptied_member")),
