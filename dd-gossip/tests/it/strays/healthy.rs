@@ -134,3 +134,38 @@ fn a_refusal_ends_when_the_missing_mark_arrives() {
     assert_eq!(world.refused_by("a"), "");
     assert_eq!(world.nodes(Replica::is_damaged), "c");
 }
+
+/// The others lose power at each point of its catch-up.
+#[test]
+fn a_node_gets_its_vote_although_reported_writes_are_lost() {
+    for frames in 0..60 {
+        let mut world = World::new("abc", Phase::Bootstrapped);
+        let disks = ["a", "b"].map(|name| (name, world.backup(name)));
+        world.start("c", "abc", Phase::Joined, None);
+        world.net.connect("a", "c");
+        let links = [("a", "c"), ("c", "a")];
+        for (from, to) in links {
+            world.net.pause_link(from, to);
+        }
+        for (from, to) in links.into_iter().cycle().take(frames) {
+            world.write("b", "lost");
+            if let Some(frame) = world.net.poll(from, to) {
+                world.net.deliver(from, to, &frame);
+            }
+        }
+        for (from, to) in links {
+            world.net.release(from, to);
+        }
+        assert_ne!(world.net["c"].status().without_vote, []);
+        for (name, disk) in disks {
+            world.start(name, "abc", Phase::Joined, disk);
+        }
+        world.connect("abc");
+        world.net.run_millis(3000);
+        assert_eq!(
+            world.net["c"].status().without_vote,
+            [],
+            "after {frames} frames"
+        );
+    }
+}
