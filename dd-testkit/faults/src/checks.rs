@@ -3,7 +3,7 @@
 //! A check that never runs, or is nearly always excused, passes whatever the product does. Checks
 //! are therefore declared before they run, and a [`Campaign`] adds up their counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::Report;
@@ -14,6 +14,9 @@ use crate::nemesis::fault_names;
 pub(crate) type Excuse = &'static str;
 
 pub(crate) const PAUSED: Excuse = "the node is paused";
+
+/// Standard errors by which a share in random seeds may exceed its ceiling.
+const STANDARD_ERRORS: f64 = 2.0;
 
 /// Identifies a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +49,7 @@ struct Excused {
 
 impl Tally {
     /// Counts one opportunity to make the check. `holds` is its outcome.
-    pub(crate) fn record(&mut self, excuse: Option<Excuse>, holds: bool) {
+    pub fn record(&mut self, excuse: Option<Excuse>, holds: bool) {
         let Some(excuse) = excuse else {
             self.ran += 1;
             return;
@@ -79,6 +82,17 @@ impl Tally {
 pub struct Campaign {
     counts: BTreeMap<String, u64>,
     checks: BTreeMap<Check, Tally>,
+    /// The checks of each run.
+    runs: Vec<BTreeMap<Check, Tally>>,
+}
+
+/// The part that an excuse takes of the checks in which it occurs.
+struct Share {
+    excuse: Excuse,
+    percent: f64,
+    /// The standard error of `percent`. Each run is one sample, because one fault can excuse
+    /// hundreds of checks.
+    error: f64,
 }
 
 impl Campaign {
@@ -90,6 +104,7 @@ impl Campaign {
         for (check, tally) in &report.checks {
             self.checks.entry(*check).or_default().add(tally);
         }
+        self.runs.push(report.checks.clone());
     }
 
     /// Returns the total of the count `name`.
@@ -108,27 +123,57 @@ impl Campaign {
         fault_names().filter(|name| self.count(name) == 0).collect()
     }
 
-    /// Returns the excuses whose share is above their ceiling.
+    /// Returns the excuses whose share is above their ceiling. This is for fixed seeds.
     pub fn overused_excuses(&self) -> Vec<String> {
+        self.excuses_above_ceiling(0.0)
+    }
+
+    /// Returns the excuses whose share is further above their ceiling than a random choice of
+    /// seeds explains.
+    pub fn significantly_overused_excuses(&self) -> Vec<String> {
+        self.excuses_above_ceiling(STANDARD_ERRORS)
+    }
+
+    fn excuses_above_ceiling(&self, errors: f64) -> Vec<String> {
         self.shares()
-            .filter(|(excuse, share)| *share > ceiling(excuse))
-            .map(|(excuse, share)| format!("{excuse}: {share:.1} % > {} %", ceiling(excuse)))
+            .filter(|it| it.percent - errors * it.error > ceiling(it.excuse))
+            .map(|it| {
+                format!(
+                    "{}: {:.1} % > {} %",
+                    it.excuse,
+                    it.percent,
+                    ceiling(it.excuse)
+                )
+            })
             .collect()
     }
 
-    /// Returns the percentage that each excuse takes of the checks in which it occurs.
-    fn shares(&self) -> impl Iterator<Item = (Excuse, f64)> {
-        let mut totals = BTreeMap::<Excuse, (u64, u64)>::new();
-        for tally in self.checks.values() {
-            for (excuse, excused) in &tally.excused {
-                let (times, opportunities) = totals.entry(excuse).or_default();
-                *times += excused.times;
-                *opportunities += tally.opportunities();
+    fn shares(&self) -> impl Iterator<Item = Share> {
+        let excuses = self.checks.values().flat_map(|tally| tally.excused.keys());
+        let excuses: BTreeSet<Excuse> = excuses.copied().collect();
+        excuses.into_iter().map(|excuse| self.share(excuse))
+    }
+
+    fn share(&self, excuse: Excuse) -> Share {
+        let count = |checks: &BTreeMap<Check, Tally>| {
+            let (mut times, mut opportunities) = (0, 0);
+            for (check, tally) in checks {
+                if self.checks[check].excused.contains_key(excuse) {
+                    times += tally.excused.get(excuse).map_or(0, |it| it.times);
+                    opportunities += tally.opportunities();
+                }
             }
+            (times as f64, opportunities as f64)
+        };
+        let (times, opportunities) = count(&self.checks);
+        let share = times / opportunities;
+        let runs = self.runs.iter().map(count);
+        let squares: f64 = runs.map(|(times, of)| (times - share * of).powi(2)).sum();
+        Share {
+            excuse,
+            percent: 100.0 * share,
+            error: 100.0 * squares.sqrt() / opportunities,
         }
-        totals
-            .into_iter()
-            .map(|(excuse, (times, of))| (excuse, 100.0 * times as f64 / of as f64))
     }
 }
 
@@ -149,10 +194,15 @@ impl fmt::Display for Campaign {
             }
         }
         writeln!(f, "\n{:<72} {:>10}", "excuse", "share")?;
-        for (excuse, share) in self.shares() {
+        for Share {
+            excuse,
+            percent,
+            error,
+        } in self.shares()
+        {
             writeln!(
                 f,
-                "{excuse:<72} {share:8.2} %, at most {} %",
+                "{excuse:<72} {percent:8.2} % ± {error:.2}, at most {} %",
                 ceiling(excuse)
             )?;
         }

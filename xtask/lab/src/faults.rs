@@ -68,7 +68,7 @@ impl Faults {
         if is_complete && outcomes.len() >= MIN_SEEDS_FOR_CEILINGS {
             gaps.extend(
                 campaign
-                    .overused_excuses()
+                    .significantly_overused_excuses()
                     .iter()
                     .map(|excuse| format!("too wide: {excuse}")),
             );

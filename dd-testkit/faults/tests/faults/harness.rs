@@ -1,6 +1,6 @@
 //! Plants bugs, to show that the checks of the fault test can fail.
 
-use dd_fault_test::Scenario;
+use dd_fault_test::{Campaign, Check, Report, Scenario};
 
 /// Restarts all nodes, whose disks have dropped five seconds of commits. Then waits for `seconds`.
 fn lose_commits(seconds: u64) {
@@ -34,4 +34,35 @@ fn a_lost_write_is_noticed_after_its_process_was_sealed() {
 #[should_panic(expected = "a task panicked")]
 fn a_panic_in_a_spawned_task_is_noticed() {
     Scenario::new(3).run(async |_| drop(tokio::spawn(async { panic!("planted") })));
+}
+
+/// Returns a campaign whose runs make 100 checks each, and excuse as many as `excused` says.
+fn campaign(excused: [u32; 10]) -> Campaign {
+    let (scope, failure) = ("planted", "a check failed");
+    let mut campaign = Campaign::default();
+    for excused in excused {
+        let mut report = Report::default();
+        let tally = report.checks.entry(Check { scope, failure }).or_default();
+        for index in 0..100 {
+            tally.record((index < excused).then_some("planted"), true);
+        }
+        campaign.add(&report);
+    }
+    campaign
+}
+
+#[test]
+fn an_excuse_that_grows_in_most_seeds_is_noticed() {
+    let campaign = campaign([0, 4, 5, 6, 6, 7, 7, 8, 8, 9]);
+    assert_eq!(
+        campaign.significantly_overused_excuses(),
+        ["planted: 6.0 % > 3 %"]
+    );
+}
+
+#[test]
+fn one_unusual_seed_only_exceeds_a_ceiling_among_fixed_seeds() {
+    let campaign = campaign([0, 0, 0, 0, 0, 0, 0, 0, 0, 60]);
+    assert_eq!(campaign.overused_excuses(), ["planted: 6.0 % > 3 %"]);
+    assert!(campaign.significantly_overused_excuses().is_empty());
 }
