@@ -280,6 +280,7 @@ impl Quorum {
             for responses in self.refreshes.values_mut() {
                 responses.remove(&node);
             }
+            self.from_restarted.remove(&node);
             // This also marks the peer as having a frame due.
             if let Ok(process) = core.peers.process_mut(&node) {
                 self.repeat_uncounted_query(&node, process);
@@ -305,6 +306,7 @@ impl Quorum {
         self.recovery_since = self.last;
         self.pending = 0;
         self.refreshes.insert(RECOVERY, Responses::new());
+        self.from_restarted.clear();
         Self::queue_queries(core);
     }
 

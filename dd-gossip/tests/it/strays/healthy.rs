@@ -169,3 +169,29 @@ fn a_node_gets_its_vote_although_reported_writes_are_lost() {
         );
     }
 }
+
+/// With one of five members down, each of the two needs a vote from the other.
+#[test]
+fn a_loading_node_gets_its_vote_although_a_member_restarts_after_responding() {
+    let mut world = World::new("abcde", Phase::Bootstrapped);
+    drop(world.net.take("e"));
+    (0..5000).for_each(|key| world.write("b", &key.to_string()));
+    world.start("c", "abcde", Phase::Joined, None);
+    world.net.connect("b", "c");
+    while world.net["c"].status().keys == 0 {
+        world.net.deliver_one().unwrap();
+    }
+    world.net.pause_link("b", "c");
+    each("ad").for_each(|name| world.net.connect(name, "c"));
+    world.net["c"].begin_refresh().unwrap();
+    world.net.run_millis(100);
+    world.start("a", "abcde", Phase::Joined, None);
+    each("bdc").for_each(|name| world.net.connect("a", name));
+    world.net.run_millis(100);
+    assert!(world.net["c"].status().keys < 5000);
+    assert_eq!(world.nodes(Replica::votes), "bd");
+
+    world.net.release("b", "c");
+    world.net.run_millis(3000);
+    assert!(world.net["c"].votes());
+}
