@@ -90,12 +90,20 @@ impl Core {
         let seals_running_peer = || {
             let mut running = self.peers.processes().map(|process| process.replica);
             running.any(|it| theirs.is_sealed(it) && !here.is_sealed(it))
-                && !self.startup.is_loading()
+                && self.has_chosen_side()
                 && holds!("foreign-seal-of-running-peer-is-refused")
         };
         overrules(theirs, here, self.config.replica)
             || overrules(here, theirs, peer)
             || seals_running_peer()
+    }
+
+    /// Returns true if this replica belongs to one bootstrap, because it has started with that
+    /// data or has loaded it. It need not be ready yet.
+    fn has_chosen_side(&self) -> bool {
+        !self.startup.is_loading()
+            || is_established(self.keys.context())
+            || self.startup.has_synced && holds!("loaded-node-keeps-its-data")
     }
 
     /// Returns true if this replica has not completed its first sync, and is not loading from a
@@ -108,10 +116,7 @@ impl Core {
                 && are_foreign(&process.reported, theirs)
                 && holds!("loading-node-keeps-its-source")
         };
-        let has_marks = is_established(self.keys.context())
-            || self.startup.has_synced && holds!("loaded-node-keeps-its-data");
-        self.startup.is_loading()
-            && !has_marks
+        !self.has_chosen_side()
             && !self.peers.processes().any(is_other_source)
             && holds!("loading-node-obeys-seals")
     }

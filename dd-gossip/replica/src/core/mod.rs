@@ -159,7 +159,8 @@ impl Core {
             &self.rng,
             &self.clock,
         );
-        let start = (self.is_caught_up(), self.role, &self.health);
+        let is_loaded = self.is_caught_up() || self.startup.has_synced;
+        let start = (self.is_caught_up(), is_loaded, self.role, &self.health);
         let peers = (&self.peers, self.peers.marked(Mark::Fed), &self.regions);
         let rest = (&self.anti_entropy, self.syncing.unsettled(), &self.events);
         write!(out, "{process:?}{start:?}{peers:?}{rest:?}")

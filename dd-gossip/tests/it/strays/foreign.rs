@@ -94,6 +94,24 @@ fn a_restarted_member_of_an_idle_cluster_does_not_follow_a_stray() {
 }
 
 #[test]
+fn a_new_node_that_has_loaded_an_idle_cluster_does_not_follow_a_stray() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    world.start("d", "d", Phase::Bootstrapped, world.backup("a"));
+    world.write("d", "stray");
+    world.net.run(2 * DAY);
+    world.start("c", "abc", Phase::Searching, None);
+    world.net.connect("a", "c");
+    world.net.run(MINUTE / 4);
+    assert_eq!(world.holders("of b"), "abcd");
+    assert!(!world.net["c"].is_caught_up());
+    world.net.connect("c", "d");
+    world.net.run(MINUTE);
+    world.meet("abcd");
+    assert_eq!(world.holders("stray"), "d");
+    assert_eq!(world.refused_by("a"), "d");
+}
+
+#[test]
 fn an_outvoted_node_feeds_no_emptied_member() {
     for first in WITH_AND_WITHOUT_MARK {
         let mut world = after(Mistake::EmptiedFounder, first);
