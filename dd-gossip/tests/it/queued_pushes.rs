@@ -44,9 +44,9 @@ impl SlowLink {
         }
     }
 
-    /// Returns the milliseconds after which b has a write of c, which depends on those of a.
-    fn time_a_write_of_c(&mut self, key: &str) -> u64 {
-        insert(&mut self.net, "c", key, "x");
+    /// Returns the milliseconds after which b has a write of `writer`, which depends on those of a.
+    fn time_a_write_of(&mut self, writer: &str, key: &str) -> u64 {
+        insert(&mut self.net, writer, key, "x");
         let mut waited = 0;
         while self.net["b"]
             .view::<OrSet<String>>(key.as_bytes())
@@ -71,11 +71,45 @@ fn anti_entropy_does_not_request_events_that_are_on_their_way() {
 }
 
 #[test]
+fn followers_rarely_request_a_writers_pushes_from_each_other() {
+    let mut link = SlowLink::new(&["a", "b", "c"], 150);
+    link.run_millis(1000);
+    let syncs = |net: &Net| net["b"].counts().exchanges_sent + net["c"].counts().exchanges_sent;
+    let before = syncs(&link.net);
+    link.run_millis(30_000);
+    // Each still sends a digest every 8 s, which can start a sync in both directions.
+    let syncs = syncs(&link.net) - before;
+    assert!(syncs <= 16, "{syncs}");
+}
+
+#[test]
+fn overdue_pushes_are_requested_from_another_follower() {
+    let mut link = SlowLink::new(&["a", "b", "c"], 3000);
+    link.run_millis(5000);
+    for round in 0..10 {
+        let waited = link.time_a_write_of("a", &round.to_string());
+        assert!(waited <= 1000, "{waited}");
+    }
+}
+
+#[test]
+fn one_writers_pushes_do_not_delay_the_relay_of_anothers() {
+    let mut link = SlowLink::new(&["a", "b", "c", "d"], 100);
+    link.net.disconnect("a", "d");
+    link.net.disconnect("b", "d");
+    link.run_millis(3000);
+    for round in 0..10 {
+        let waited = link.time_a_write_of("d", &round.to_string());
+        assert!(waited <= 500 + STEP, "{waited}");
+    }
+}
+
+#[test]
 fn a_slow_link_holds_up_other_writers_only_briefly() {
     let mut link = SlowLink::new(&["a", "b", "c"], 2000);
     link.run_millis(3000);
     for round in 0..10 {
-        let waited = link.time_a_write_of_c(&round.to_string());
+        let waited = link.time_a_write_of("c", &round.to_string());
         assert!(waited <= 250, "{waited}");
     }
 }

@@ -31,6 +31,8 @@ pub(crate) enum Timer {
     Query,
     /// Events that the peer reported, and that should be in flight, have not arrived.
     Missing,
+    /// The same for the events of a routine comparison.
+    Expected,
     /// The peer has not responded to a request in our outgoing sync.
     Answer,
     /// The peer's buffered pushes are still waiting for an earlier one.
@@ -74,6 +76,7 @@ impl Peer {
             let is_urgent = confirm.is_some() && upper.is_confirmation_urgent(&self.node);
             let confirm_wait = if is_urgent { hold } else { retry };
             let missing = catch_up.missing.as_ref();
+            let expected = catch_up.expected.as_ref();
             let sync = process.outgoing.sync.as_ref();
             [
                 (Timer::Confirm, confirm.map(|asked| asked.at), confirm_wait),
@@ -86,6 +89,7 @@ impl Peer {
                     Duration::ZERO,
                 ),
                 (Timer::Missing, missing.map(|(at, _)| *at), hold),
+                (Timer::Expected, expected.map(|(at, _)| *at), hold),
                 (
                     Timer::Answer,
                     sync.and_then(OutgoingSync::waits_since),
@@ -165,14 +169,19 @@ impl Core {
                 let may_lack = !process.has_pushed(now, timing.exchange)
                     && !process.known.has_all(here)
                     && process.outgoing.sync.is_none();
-                process.control.add_if(may_lack, ControlFrame::Digest);
+                if may_lack {
+                    self.compare_routinely(now, node);
+                }
                 self.peers.mark(Mark::Relayed, node, false);
             }
             Timer::Query => {
                 process.control.add(ControlFrame::Query);
             }
-            Timer::Missing => {
-                let missing = process.catch_up.missing.take();
+            Timer::Missing | Timer::Expected => {
+                let missing = match timer {
+                    Timer::Missing => process.catch_up.missing.take(),
+                    _ => process.catch_up.expected.take(),
+                };
                 let is_lacking = missing.is_some_and(|(_, events)| !events.is_subset(here));
                 process.control.add_if(is_lacking, ControlFrame::Digest);
             }

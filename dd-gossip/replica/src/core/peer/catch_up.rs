@@ -12,6 +12,8 @@ pub(crate) struct CatchUp {
     pub(crate) first_context: Option<Context>,
     /// When the peer reported a context with events that we were missing, and that context.
     pub(crate) missing: Option<(Time, Context)>,
+    /// The same for a routine comparison, which must not take the timer of a quorum read.
+    pub(crate) expected: Option<(Time, Context)>,
     /// When we first requested missing events from the peer, or last received some of them.
     /// Cleared once all have arrived.
     pub(crate) asked: Option<Time>,

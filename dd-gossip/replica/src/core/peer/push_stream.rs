@@ -6,12 +6,19 @@
 //! We therefore request nothing after a comparison with a peer whose pushes are arriving. Its next
 //! push either delivers what we lack, or depends on it and so triggers a request. If no push
 //! follows, we compare again.
+//!
+//! Two nodes that receive a third one's pushes are never equal either, so each digest starts a sync,
+//! and a burst of writes copies most of its snapshot. Their routine comparisons therefore send a
+//! context instead. Its receiver can see that it only lacks those pushes, and waits for them.
 
 use std::time::Duration;
 
-use dd_gossip_types::Time;
+use crdt_core::{Context, ReplicaId};
+use dd_gossip_types::{NodeId, Time};
 
+use crate::core::Core;
 use crate::core::peer::catch_up::CatchUp;
+use crate::core::peer::control_queue::ControlFrame;
 
 /// The pushes that arrive from a peer.
 #[derive(Clone, Debug, Default)]
@@ -40,13 +47,56 @@ impl PushStream {
 }
 
 impl CatchUp {
-    /// Starts to wait for the peer's next push, if its pushes have no gaps and a frame has arrived
-    /// in the last `within`. Returns false if the missing events have to be requested instead.
-    pub(crate) fn try_await_push(&mut self, now: Time, within: Duration) -> bool {
+    /// Returns whether the peer's pushes have no gaps, and a frame has arrived in the last `within`.
+    fn is_flowing(&self, now: Time, within: Duration) -> bool {
         let is_recent = |at| now < at + within;
-        let is_flowing =
-            self.incoming.has_base() && self.pushes.last_frame_at.is_some_and(is_recent);
+        self.incoming.has_base() && self.pushes.last_frame_at.is_some_and(is_recent)
+    }
+
+    /// Starts to wait for the peer's next push, if its pushes are flowing. Returns false if the
+    /// missing events have to be requested instead.
+    pub(crate) fn try_await_push(&mut self, now: Time, within: Duration) -> bool {
+        let is_flowing = self.is_flowing(now, within);
         self.pushes.awaits_push |= is_flowing;
         is_flowing
+    }
+}
+
+impl Core {
+    /// Returns the writers whose pushes are arriving, unless we may need a sync with `node` anyway.
+    fn awaited_writers(&self, now: Time, node: &NodeId) -> Vec<ReplicaId> {
+        let may_wait = self.is_caught_up()
+            && !self.is_reader()
+            && self.syncing.unsettled().0.is_empty()
+            && self
+                .peers
+                .process(node)
+                .is_some_and(|it| !it.in_remote_region && it.catch_up.incoming.has_base());
+        self.peers
+            .processes()
+            .filter(|it| may_wait && it.catch_up.is_flowing(now, self.config.timing.hold))
+            .map(|it| it.replica)
+            .collect()
+    }
+
+    /// Starts a comparison with `node` that no caller waits for. Returns whether it sends a digest.
+    pub(crate) fn compare_routinely(&mut self, now: Time, node: &NodeId) -> bool {
+        let may_be_equal = self.awaited_writers(now, node).is_empty();
+        if let Ok(process) = self.peers.process_mut(node) {
+            match may_be_equal {
+                true => process.control.add(ControlFrame::Digest),
+                false => process.queue_context(now, false),
+            }
+        }
+        may_be_equal
+    }
+
+    /// Returns whether all that we lack of `theirs`, the context of `node`, is being pushed to us.
+    pub(crate) fn is_being_pushed(&self, now: Time, node: &NodeId, theirs: &Context) -> bool {
+        let (here, writers) = (self.keys.context(), self.awaited_writers(now, node));
+        theirs
+            .without(here)
+            .all(|(origin, ..)| writers.contains(&origin))
+            && theirs.has_seals_in(here)
     }
 }
