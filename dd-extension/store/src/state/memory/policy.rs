@@ -108,6 +108,9 @@ pub(super) const COMMIT_INTERVAL: Duration = Duration::from_millis(250);
 const SHRINK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two steps back up, while the process is large or a transfer needs the room.
 const REGROW_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the process must have had room before the cache regrows quickly. During a burst, its
+/// size dips whenever a disk commit ends or a large buffer is freed.
+const REGROW_DELAY: Duration = Duration::from_secs(2);
 /// How long a halved cache waits for the next attempt of the transfer before it regrows quickly.
 const TRANSFER_RETRY_TIME: Duration = Duration::from_secs(10);
 /// How long after a local client tried to write the node still needs room.
@@ -346,8 +349,8 @@ struct History {
     shrunk_by: u64,
     resized_at: Time,
     resident_at_resize: u64,
-    /// Until when a transfer that did not fit may start over.
-    expects_transfer_until: Time,
+    /// Until when the room may be needed again, by a burst or by a transfer that did not fit.
+    needs_room_until: Time,
     written_at: Option<Time>,
     /// Since when transfers to peers have been in progress while memory was short.
     sending_since: Option<Time>,
@@ -590,17 +593,15 @@ impl History {
     fn halve_cache(&mut self, now: Time) {
         self.shrunk_by += (EVICTION_PERCENT - self.shrunk_by) / 2;
         self.resized_at = now;
-        self.expects_transfer_until = now + TRANSFER_RETRY_TIME;
+        self.needs_room_until = now + TRANSFER_RETRY_TIME;
     }
 
     /// Lowers the eviction target quickly while the process is large. Restores it as quickly once
     /// there is room, and otherwise slowly.
     fn resize_cache(&mut self, now: Time, readings: &Readings) {
         // A cache that was halved for a transfer has to stay small until that has succeeded.
-        let has_transfer = readings.snapshots.is_sending
-            || readings.staged.is_some()
-            || readings.cannot_catch_up
-            || now < self.expects_transfer_until;
+        let has_transfer =
+            readings.snapshots.is_sending || readings.staged.is_some() || readings.cannot_catch_up;
         // A staged transfer is gone once it is committed, and can't use the memory of evicted keys
         // until then. `judge_reconciliation` makes room for one that does not fit.
         let readings = readings.without_staged();
@@ -608,7 +609,10 @@ impl History {
         // has stopped, the cache may as well fill them.
         let shrinks = readings.reaches(RESERVABLE_PERCENT)
             || readings.reaches(SHRINK_PERCENT) && readings.resident > self.resident_at_resize;
-        let has_room = !has_transfer && !readings.reaches(SHRINK_PERCENT);
+        if readings.reaches(SHRINK_PERCENT) {
+            self.needs_room_until = self.needs_room_until.max(now + REGROW_DELAY);
+        }
+        let has_room = !has_transfer && now >= self.needs_room_until;
         let interval = if shrinks || has_room {
             SHRINK_INTERVAL
         } else {

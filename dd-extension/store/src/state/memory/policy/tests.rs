@@ -180,11 +180,19 @@ fn a_cache_shrinks_and_regrows_quickly_except_during_transfers() {
     assert_eq!(run.hold(cache(90, 80), 60_000).eviction_percent, 50);
     assert_eq!(run.hold(cache(50, 85).sending(), 3000).eviction_percent, 90);
     assert_eq!(run.step(cache(50, 80).compacting()).eviction_percent, 90);
-    assert_eq!(run.step(cache(50, 60)).eviction_percent, 51);
+    assert_eq!(run.hold(cache(50, 60), 1900).eviction_percent, 51);
     assert_eq!(run.hold(cache(50, 60), 1000).eviction_percent, 61);
     let sending = cache(50, 60).sending();
     assert_eq!(run.hold(sending, 50_000).eviction_percent, 71);
     assert_eq!(run.hold(cache(50, 60), 300_000).eviction_percent, 90);
+}
+
+#[test]
+fn the_dips_of_a_growing_process_do_not_undo_the_shrinking() {
+    let mut run = Run::default();
+    let percents =
+        [70, 68, 71, 69, 72].map(|process| run.step(cache(90, process)).eviction_percent);
+    assert_eq!(percents, [89, 89, 88, 88, 87]);
 }
 
 #[test]
@@ -212,7 +220,7 @@ fn a_cache_only_shrinks_while_its_peers_keep_up() {
     let readings = [behind, cache(90, 60).sending(), cache(90, 60)];
     assert_eq!(
         readings.map(|it| run.step(it).eviction_percent),
-        [90, 81, 82]
+        [90, 80, 80]
     );
 }
 
