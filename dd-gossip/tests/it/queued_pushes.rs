@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use crdt_core::OrSet;
-use dd_gossip::Time;
+use dd_gossip::{Consistency, Time};
 
 use crate::support::net::Net;
 use crate::support::{count, craft, insert};
@@ -148,5 +148,26 @@ fn pushes_delay_a_relayed_write_by_at_most_half_a_second() {
         }
         net.run_millis(20);
         assert!(!net["b"].view::<OrSet<String>>(key.as_bytes()).is_empty());
+    }
+}
+
+#[test]
+fn a_write_that_is_on_its_way_is_confirmed_to_a_third_node_when_it_arrives() {
+    for has_pushed in [false, true] {
+        let mut net = Net::mesh(&["a", "b", "c"]);
+        net.run_millis(5000);
+        count(&mut net, "a", 1);
+        if has_pushed {
+            count(&mut net, "c", 1);
+        }
+        net.run_millis(STEP);
+        net.pause_link("a", "b");
+        count(&mut net, "a", 1);
+        net.settle();
+        let confirm = net["c"].begin_confirm_seen(Consistency::All).unwrap();
+        net.settle();
+        net.release("a", "b");
+        net.settle();
+        assert_eq!(net["c"].confirmed_by(confirm).len(), 3, "{has_pushed}");
     }
 }

@@ -620,6 +620,7 @@ impl Core {
     /// Propagates newly received events. This includes scheduling digests to a few random peers
     /// that may be missing them, which then do the same.
     fn propagate_events(&mut self, now: Time, from: &NodeId) {
+        self.peers.report_after_skipped_requests(now);
         self.feed(now);
         self.regions
             .schedule_forwarding(now, from, &self.config, &mut self.peers);

@@ -25,6 +25,8 @@ pub(crate) enum Mark {
     Fed,
     /// The peer asked us to confirm that we have its events, and we have not responded yet.
     Asks,
+    /// We requested nothing after the peer's digest, because its pushes were arriving.
+    SkippedRequest,
 }
 
 /// All peers by name. Mutable access marks a peer as *touched* (dirty) until there is nothing left
@@ -33,7 +35,7 @@ pub(crate) enum Mark {
 pub(crate) struct Peers {
     all: BTreeMap<NodeId, Peer>,
     /// The peers that have each [`Mark`]. Marks are cleared when the connection ends.
-    marked: [BTreeSet<NodeId>; 4],
+    marked: [BTreeSet<NodeId>; 5],
     touched: BTreeSet<NodeId>,
     /// Whether `touched` contains all connected peers.
     are_all_touched: bool,

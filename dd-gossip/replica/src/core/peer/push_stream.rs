@@ -19,6 +19,7 @@ use dd_gossip_types::{NodeId, Time};
 use crate::core::Core;
 use crate::core::peer::catch_up::CatchUp;
 use crate::core::peer::control_queue::ControlFrame;
+use crate::core::peers::{Mark, Peers};
 
 /// The pushes that arrive from a peer.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +60,25 @@ impl CatchUp {
         let is_flowing = self.is_flowing(now, within);
         self.pushes.awaits_push |= is_flowing;
         is_flowing
+    }
+}
+
+impl Peers {
+    /// Reports new events to the peers whose digests we answered without a request, until their
+    /// next push. They may be waiting to confirm a third node's events, which we only acknowledge
+    /// to that node.
+    pub(crate) fn report_after_skipped_requests(&mut self, now: Time) {
+        if self.marked(Mark::SkippedRequest).is_empty() {
+            return;
+        }
+        for node in self.marked(Mark::SkippedRequest).clone() {
+            match self.process_mut(&node) {
+                Ok(process) if process.catch_up.pushes.awaits_push => {
+                    process.queue_context(now, false)
+                }
+                _ => self.mark(Mark::SkippedRequest, &node, false),
+            }
+        }
     }
 }
 
