@@ -119,8 +119,12 @@ mod slow {
             write_pages(cluster, 0, "old", 1000, 4000).await;
             cluster.settle().await;
             cluster.pause(2);
-            for writer in [0, 1] {
-                write_pages(cluster, writer, &writer.to_string(), PAGES, 400).await;
+            // Neither writer's first pushes may wait for the other's transfer, or its own transfer
+            // only begins after that.
+            for step in 0..PAGES / 100 {
+                for writer in [0, 1] {
+                    write_pages(cluster, writer, &format!("{writer}:{step}"), 100, 400).await;
+                }
             }
             cluster.wait(5).await;
             cluster.resume(2);
