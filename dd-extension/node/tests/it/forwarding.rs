@@ -172,7 +172,7 @@ mod linux {
     #[test]
     fn passwords_and_values_are_encrypted_between_the_nodes() {
         // The nodes dial 127.0.0.1, where their cluster addresses are.
-        let (nodes, seen) = (start_cluster("127.0.0.2:0"), Arc::default());
+        let (nodes, seen) = (start_cluster("127.0.0.2:PORT"), Arc::default());
         (nodes.iter()).for_each(|node| tap(node.primary.parse().unwrap(), &seen));
         let forwarder = &nodes[(agreed_primary(&nodes) + 1) % 3];
         let (value, before) = ("confidential".repeat(300), seen.lock().unwrap().len());

@@ -61,7 +61,8 @@ pub(crate) fn logged_in(address: &str) -> io::Result<Client> {
     Ok(client)
 }
 
-/// Starts the nodes a, b and c, whose primary ports listen on `address`.
+/// Starts the nodes a, b and c, whose primary ports listen on `address`. In that, `PORT` stands
+/// for a port that is free on 127.0.0.1 too.
 pub(crate) fn start_cluster(address: &str) -> Vec<Node> {
     start_cluster_with(address, &[])
 }
@@ -74,6 +75,7 @@ pub(crate) fn start_cluster_with(address: &str, more: &[&str]) -> Vec<Node> {
         std::fs::write(&password, PASSWORD).unwrap();
         let secret = data.path().join("secret");
         std::fs::write(&secret, SECRET).unwrap();
+        let address = address.replace("PORT", own.rsplit(':').next().unwrap());
         let options = [
             ["--node", name],
             ["--cluster", "shop"],
@@ -84,7 +86,7 @@ pub(crate) fn start_cluster_with(address: &str, more: &[&str]) -> Vec<Node> {
             ["--data", data.path().to_str().unwrap()],
             ["--status", "127.0.0.1:0"],
             ["--redis", "127.0.0.1:0"],
-            ["--redis-primary", address],
+            ["--redis-primary", &address],
             ["--redis-password-file", password.to_str().unwrap()],
             // Only a resignation can cause a failover before a test times out.
             ["--probe", "20000"],
