@@ -57,7 +57,12 @@ impl Node {
 
 pub(crate) fn logged_in(address: &str) -> io::Result<Client> {
     let mut client = Client::connect(address)?;
-    assert_eq!(client.ask(&format!("AUTH {PASSWORD}"))?, "+OK");
+    let reply = client.ask(&format!("AUTH {PASSWORD}"))?;
+    // A busy node may still count the connections of a polling caller's earlier attempts.
+    if reply == "-ERR max number of clients reached" {
+        return Err(io::Error::other(reply));
+    }
+    assert_eq!(reply, "+OK");
     Ok(client)
 }
 
