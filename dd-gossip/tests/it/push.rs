@@ -435,6 +435,11 @@ fn continuously_pushing_nodes_rarely_compare() {
         .filter(|frame| craft::kind(frame) == craft::DIGEST);
     // Each node still sends a digest every 8 s to share its clock.
     assert!((4..=16).contains(&digests.count()));
+    let reports = frames
+        .iter()
+        .filter(|it| craft::kind(it) == craft::WANT)
+        .count();
+    assert!(reports <= 64, "{reports}");
     net.converge();
 }
 
