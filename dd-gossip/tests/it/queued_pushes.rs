@@ -171,3 +171,34 @@ fn a_write_that_is_on_its_way_is_confirmed_to_a_third_node_when_it_arrives() {
         assert_eq!(net["c"].confirmed_by(confirm).len(), 3, "{has_pushed}");
     }
 }
+
+#[test]
+fn a_quorum_read_does_not_wait_for_the_pushes_of_a_disconnected_writer() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    net.run_millis(5000);
+    net.disconnect("b", "c");
+    for round in 0..20 {
+        count(&mut net, "a", 1);
+        net.run_millis(STEP);
+        count(&mut net, "c", 1);
+        net.run_millis(STEP);
+        let read = net["b"].begin_refresh().unwrap();
+        net.settle();
+        assert_eq!(net["b"].refreshed_by(read).len(), 2, "round {round}");
+    }
+}
+
+#[test]
+fn a_quorum_read_waits_for_the_pushes_of_a_connected_writer() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    net.run_millis(5000);
+    net.pause_link("c", "b");
+    count(&mut net, "c", 1);
+    net.settle();
+    let read = net["b"].begin_refresh().unwrap();
+    net.settle();
+    assert_eq!(net["b"].refreshed_by(read).len(), 1);
+    net.release("c", "b");
+    net.settle();
+    assert_eq!(net["b"].refreshed_by(read).len(), 3);
+}

@@ -177,12 +177,10 @@ impl Core {
             Timer::Query => {
                 process.control.add(ControlFrame::Query);
             }
-            Timer::Missing | Timer::Expected => {
-                let missing = match timer {
-                    Timer::Missing => process.catch_up.missing.take(),
-                    _ => process.catch_up.expected.take(),
-                };
-                let is_lacking = missing.is_some_and(|(_, events)| !events.is_subset(here));
+            Timer::Missing => self.request_overdue(now, node),
+            Timer::Expected => {
+                let expected = process.catch_up.expected.take();
+                let is_lacking = expected.is_some_and(|(_, events)| !events.is_subset(here));
                 process.control.add_if(is_lacking, ControlFrame::Digest);
             }
             Timer::Answer => {
