@@ -280,7 +280,7 @@ impl Quorum {
             for responses in self.refreshes.values_mut() {
                 responses.remove(&node);
             }
-            self.from_restarted.remove(&node);
+            self.from_restarted.retain(|(_, from), _| *from != node);
             // This also marks the peer as having a frame due.
             if let Ok(process) = core.peers.process_mut(&node) {
                 self.repeat_uncounted_query(&node, process);
@@ -305,8 +305,8 @@ impl Quorum {
         self.last += 1;
         self.recovery_since = self.last;
         self.pending = 0;
+        self.end_refresh(RECOVERY);
         self.refreshes.insert(RECOVERY, Responses::new());
-        self.from_restarted.clear();
         Self::queue_queries(core);
     }
 

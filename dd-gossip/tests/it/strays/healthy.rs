@@ -195,3 +195,22 @@ fn a_loading_node_gets_its_vote_although_a_member_restarts_after_responding() {
     world.net.run_millis(3000);
     assert!(world.net["c"].votes());
 }
+
+#[test]
+fn a_quorum_read_completes_although_reported_writes_are_lost() {
+    let mut world = World::new("abc", Phase::Bootstrapped);
+    let disks = ["a", "b"].map(|name| (name, world.backup(name)));
+    world.net.pause_link("b", "c");
+    world.write("b", "lost");
+    let read = world.net["c"].begin_refresh().unwrap();
+    world.net.settle();
+    assert_eq!(world.net["c"].refreshed_by(read).len(), 1);
+
+    world.net.release("b", "c");
+    for (name, disk) in disks {
+        world.start(name, "abc", Phase::Joined, disk);
+    }
+    world.connect("abc");
+    world.net.run_millis(3000);
+    assert_eq!(world.net["c"].refreshed_by(read).len(), 3);
+}

@@ -238,7 +238,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("removed-node-may-spend-lease", "a removed node may still spend its lease", Test("dd-gossip", "count_waits_for_partitioned_and_removed_members")),
     rule("small-range-difference-is-removed", "if a range differs by one or two events that are live only locally, they are removed", Test("dd-gossip", "one_fingerprint_identifies_two_removed_events")),
     rule("both-extra-events-are-removed", "if two events are live only locally, both are removed", Test("dd-gossip", "one_fingerprint_identifies_two_removed_events")),
-    rule("vote-awaits-no-lost-events", "a node without a vote asks a restarted member again", Test("dd-gossip", "a_node_gets_its_vote_although_reported_writes_are_lost")),
+    rule("vote-awaits-no-lost-events", "a quorum read asks a restarted member again", Test("dd-gossip", "a_node_gets_its_vote_although_reported_writes_are_lost")),
     rule("vote-needs-catch-up", "a process that may have lost acknowledged writes has no vote until it has caught up", Test("dd-gossip", "nodes_starting_together_vote_after_hearing_from_all")),
     rule("quorum-read-waits-for-reported-events", "a quorum read waits for the events that peers reported after it began", Test("dd-gossip", "read_waits_until_the_events_of_peers_have_arrived")),
     rule("seal-needs-two-rounds", "sealing takes two rounds of requests to all members", Test("dd-gossip", "event_between_the_two_seal_rounds_prevents_sealing")),
