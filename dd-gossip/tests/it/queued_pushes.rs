@@ -202,3 +202,27 @@ fn a_quorum_read_waits_for_the_pushes_of_a_connected_writer() {
     net.settle();
     assert_eq!(net["b"].refreshed_by(read).len(), 3);
 }
+
+/// Neither writer's pushes depend on that write, and c starts no comparison with a pushing node.
+#[test]
+fn busy_writers_fetch_a_write_that_only_a_quiet_node_has() {
+    let mut net = Net::mesh(&["a", "b", "c", "d"]);
+    net.run_millis(5000);
+    net.disconnect("a", "d");
+    net.disconnect("b", "d");
+    let write_for = |net: &mut Net, millis| {
+        for _ in 0..millis / STEP {
+            count(net, "a", 1);
+            count(net, "b", 1);
+            net.run_millis(STEP);
+        }
+    };
+    write_for(&mut net, 1000);
+    for round in 0..10 {
+        let key = round.to_string();
+        insert(&mut net, "d", &key, "x");
+        write_for(&mut net, 2500);
+        let set = net["a"].view::<OrSet<String>>(key.as_bytes());
+        assert!(!set.is_empty(), "round {round}");
+    }
+}

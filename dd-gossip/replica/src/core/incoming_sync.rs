@@ -126,7 +126,7 @@ impl Peers {
         })
     }
 
-    /// Schedules digests to a few random peers that may be missing the events that `from` sent us.
+    /// Schedules comparisons with a few random peers that may lack the events that `from` sent us.
     fn schedule_relays(&mut self, now: Time, from: &NodeId, config: &Config, rng: &mut Rng) {
         let at = now + config.timing.relay;
         let relayed = self.marked(Mark::Relayed);
@@ -617,8 +617,8 @@ impl Core {
         Ok(())
     }
 
-    /// Propagates newly received events. This includes scheduling digests to a few random peers
-    /// that may be missing them, which then do the same.
+    /// Propagates newly received events. This includes scheduling comparisons with a few random
+    /// peers that may be missing them, which then do the same.
     fn propagate_events(&mut self, now: Time, from: &NodeId) {
         self.peers.report_after_skipped_requests(now);
         self.feed(now);

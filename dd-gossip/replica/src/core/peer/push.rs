@@ -32,7 +32,7 @@ pub(crate) struct Push {
     burst_used: u32,
     /// When the peer's last push arrived.
     pub(crate) heard: Option<Time>,
-    /// When to send a digest, so that the peer notices events we received from other peers.
+    /// When to compare contexts, so that the peer notices events we received from other peers.
     pub(crate) relay_at: Option<Time>,
     /// The sync id and context of each unacknowledged push.
     pub(crate) unacknowledged: VecDeque<(u64, Context)>,
@@ -53,6 +53,11 @@ impl Push {
         let used = self.burst_used.saturating_sub(returned.unwrap_or(u32::MAX));
         self.burst_used = (used + 1).min(PUSH_BURST);
         self.last = Some(now);
+    }
+
+    /// Returns whether a push was sent in the last `within`.
+    pub(crate) fn was_sent(&self, now: Time, within: Duration) -> bool {
+        self.last.is_some_and(|last| now < last + within)
     }
 
     /// Returns whether an acknowledgement is outstanding and has been for less than `timeout`.
