@@ -102,6 +102,9 @@ fn build() -> Result<PathBuf> {
         .args(["--features=dd-fuzz/libfuzzer", "--target-dir", DIRECTORY])
         // libFuzzer scans all coverage counters after each input.
         .arg("--config=profile.dev.package.libfuzzer-sys.opt-level=2")
+        // Dependencies parse input too. The `checked` profile explains the exception.
+        .arg(r#"--config=profile.dev.package."*".debug-assertions=true"#)
+        .arg("--config=profile.dev.package.lua-src.debug-assertions=false")
         .env(cargo::WRAPPER, this)
         .env(AS_WRAPPER, "1");
     let built = cargo::artifacts(&mut build).context("building the fuzzer")?;
