@@ -44,11 +44,14 @@ impl Shared {
         loop {
             sleep(SHED_INTERVAL).await;
             self.caches.indexes.trim(&self.memory);
+            let quota = limit / 100 * MAX_STALLED_PERCENT;
             if store.is_memory_critical() {
-                self.evict_largest(&warnings);
+                // A cache still accepts large writes, which wait in buffers while it slows them.
+                let is_cache = store.may_shrink_cache();
+                self.evict_largest(if is_cache { quota } else { 0 }, &warnings);
             }
             if store.may_shrink_cache() && holds!("cache-sheds-stalled-clients") {
-                self.evict_stalled(limit / 100 * MAX_STALLED_PERCENT, &warnings);
+                self.evict_stalled(quota, &warnings);
             }
         }
     }
@@ -90,11 +93,15 @@ impl Shared {
         }
     }
 
-    /// Evicts the largest clients, until half of the bytes in large buffers are released.
-    fn evict_largest(&self, warnings: &LogThrottle) {
+    /// If large buffers hold over `max_bytes`, evicts the largest clients until half is released.
+    fn evict_largest(&self, max_bytes: u64, warnings: &LogThrottle) {
         let mut large = self.large_clients();
         large.sort_by_key(|(bytes, _)| Reverse(*bytes));
-        let mut excess = large.iter().map(|(bytes, _)| bytes).sum::<usize>() / 2;
+        let total: usize = large.iter().map(|(bytes, _)| bytes).sum();
+        if total as u64 <= max_bytes {
+            return;
+        }
+        let mut excess = total / 2;
         for (bytes, client) in large {
             self.evict(&client);
             if warnings.try_acquire() {

@@ -282,3 +282,19 @@ fn a_client_that_does_not_read_stays_unless_it_displaces_a_cache() {
         });
     }
 }
+
+#[test]
+fn a_cache_near_its_ceiling_only_disconnects_clients_if_that_frees_much() {
+    for (limit, stays) in [(LIMIT, false), (200 * LIMIT, true)] {
+        cache().memory_limit(limit).run(async |cluster| {
+            cluster.call(0, "SETRANGE large 99999 x").await;
+            let _client = request_large_reply(cluster, "CLIENT SETNAME large", 1).await;
+            cluster.wait(1).await;
+            cluster.set_resident_percent(0, 92);
+            // This is too short for the client to count as stalled.
+            sleep(Duration::from_millis(300)).await;
+            assert_eq!(is_connected(cluster, "large").await, stays);
+            cluster.set_resident_percent(0, 0);
+        });
+    }
+}
