@@ -1,7 +1,8 @@
 //! Keeps a single fault in place on a calm cluster, while the majority must give
 //! [service](crate::service).
 //!
-//! The times are those of `docs/primary.md`, `docs/leadership.md` and `docs/registry.md`.
+//! The times are those of `docs/primary.md`, `docs/leadership.md`, `docs/registry.md` and
+//! `docs/operations.md`.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,11 +17,14 @@ pub(super) const NAME: &str = "fault Lasting";
 /// Time before the fault, in which the elections after earlier faults end.
 const CALM_TIME: Duration = Duration::from_secs(12);
 const FAULT_TIME: Duration = Duration::from_secs(30);
-/// Time in which another node takes over from a silent primary or leader.
+/// Time in which another node takes over from a silent primary or leader, among three.
 const TAKEOVER_TIME: Duration = Duration::from_secs(9);
-/// Time in which a silent node leaves the registry.
+/// Time in which a silent node leaves the registry, among three.
 const UNLISTING_TIME: Duration = Duration::from_secs(11);
-/// Both of those for a node that stops. It serves its clients for a second first.
+/// How much longer both can take per further member. Each round of probes has a new random order, so
+/// a node can be first in one round and last in the next.
+const TIME_PER_FURTHER_MEMBER: Duration = Duration::from_secs(2);
+/// Both times for a node that stops. It serves its clients for a second first.
 const STOP_TIME: Duration = Duration::from_secs(2);
 /// Time after which the connections of a node that hears nothing close. Only then is it silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,13 +73,13 @@ impl LastingFault {
 
     /// Returns the times in which the node is replaced and leaves the registry, unless it keeps
     /// working.
-    fn failover_times(self) -> Option<(Duration, Duration)> {
+    fn failover_times(self, members: usize) -> Option<(Duration, Duration)> {
+        let late_probe = TIME_PER_FURTHER_MEMBER * members.saturating_sub(3) as u32;
+        let (takeover, unlisting) = (TAKEOVER_TIME + late_probe, UNLISTING_TIME + late_probe);
         match self {
             Self::Stop => Some((STOP_TIME, STOP_TIME)),
-            Self::Crash | Self::Pause | Self::Partition | Self::Mute => {
-                Some((TAKEOVER_TIME, UNLISTING_TIME))
-            }
-            Self::Deaf => Some((TAKEOVER_TIME, IDLE_TIMEOUT + UNLISTING_TIME)),
+            Self::Crash | Self::Pause | Self::Partition | Self::Mute => Some((takeover, unlisting)),
+            Self::Deaf => Some((takeover, IDLE_TIMEOUT + unlisting)),
             Self::BrokenLink | Self::SlowDisk | Self::HungDisk | Self::FullDisk => None,
         }
     }
@@ -133,7 +137,7 @@ impl Nemesis {
         ));
 
         let since = world.now();
-        let times = fault.failover_times();
+        let times = fault.failover_times(world.size);
         let outage = times.map(|(takeover, _)| since..since + takeover);
         let mut demand = Demand {
             since,
