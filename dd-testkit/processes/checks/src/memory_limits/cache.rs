@@ -92,7 +92,9 @@ pub(super) fn pipelined(run: &Run, limit: u64, container_percent: u64, size: usi
 /// single evictions free.
 pub(super) fn large_values(run: &Run) -> Result<()> {
     const SIZE: usize = 2_000_000;
-    const VALUES_PER_SECOND: u64 = 5;
+    // Each value evicts thousands of keys on three nodes. At 5 a second, two cores fall behind, and
+    // the node rejects some values, as `docs/design/memory-policy.md` says.
+    const VALUES_PER_SECOND: u64 = 2;
     let setup = Setup {
         options: EVICT,
         ..Setup::default()
