@@ -48,7 +48,7 @@ const READ_REPLICA_HEADER: &str = "reader 1";
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
-    /// The lock is held for as long as this file is open.
+    /// The locked file.
     lock: Mutex<File>,
     /// The contents that this process last wrote to the members file.
     written: Mutex<Option<String>>,
@@ -218,6 +218,16 @@ impl DataDir {
     }
 }
 
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        // Closing the file is not enough while another thread starts a child process, which shares
+        // our open files until it has loaded its program.
+        if let Err(error) = self.unlock() {
+            log!(debug, %error, "failed to unlock the data directory before closing it");
+        }
+    }
+}
+
 /// Locks `folder` for this process.
 fn lock(folder: &Path) -> Result<File, FolderError> {
     let path = folder.join(LOCK_FILE);
@@ -359,6 +369,15 @@ pub(crate) fn read_at(file: &mut File, from: u64, into: &mut [u8]) -> io::Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_child_process_that_is_starting_does_not_keep_the_lock() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = DataDir::open(place.path()).unwrap();
+        let _inherited = folder.lock.lock().try_clone().unwrap();
+        drop(folder);
+        assert_eq!(DataDir::open(place.path()).unwrap().members().unwrap(), []);
+    }
 
     #[test]
     fn members_round_trip_and_the_directory_is_locked() {
