@@ -226,3 +226,28 @@ fn busy_writers_fetch_a_write_that_only_a_quiet_node_has() {
         assert!(!set.is_empty(), "round {round}");
     }
 }
+
+#[test]
+fn the_later_of_two_overlapping_reads_requests_a_push_that_was_lost() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    net.run_millis(5000);
+    net.pause_link("c", "b");
+    let write_and_read = |net: &mut Net| {
+        count(net, "c", 1);
+        net.run_millis(STEP);
+        let push: Vec<_> = std::iter::from_fn(|| net.poll("c", "b")).collect();
+        let read = net["b"].begin_refresh().unwrap();
+        net.settle();
+        (push, read)
+    };
+    let (first_push, first) = write_and_read(&mut net);
+    let (_, second) = write_and_read(&mut net);
+    for frame in &first_push {
+        net.deliver("c", "b", frame);
+    }
+    assert_eq!(net["b"].refreshed_by(first).len(), 2);
+    assert_eq!(net["b"].refreshed_by(second).len(), 1);
+    net.disconnect("b", "c");
+    net.run_millis(250);
+    assert_eq!(net["b"].refreshed_by(second).len(), 2);
+}

@@ -188,6 +188,27 @@ fn a_majority_of_two_regions_confirms_a_write_as_soon_as_it_has_it() {
     assert_eq!(net["b"].confirmed_by(confirm).len(), 6);
 }
 
+#[test]
+fn a_quorum_read_waits_for_a_gateway_to_push_the_writes_of_a_disconnected_node() {
+    let mut net = two_regions();
+    let (sender, receiver) = gateways(&mut net)[0];
+    let neighbour = |gateway: &str| {
+        let is_neighbour = |name: &&str| *name != gateway && region(name) == region(gateway);
+        ALL.into_iter().find(is_neighbour).unwrap()
+    };
+    let (writer, reader) = (neighbour(sender), neighbour(receiver));
+    net.disconnect(writer, reader);
+    net.pause_link(receiver, reader);
+    count(&mut net, writer, 1);
+    net.run_millis(50);
+    let read = net[reader].begin_refresh().unwrap();
+    net.settle();
+    assert_eq!(net[reader].refreshed_by(read).len(), 1);
+    net.release(receiver, reader);
+    net.settle();
+    assert_eq!(net[reader].refreshed_by(read).len(), 5);
+}
+
 const REMOTE: [&str; 12] = ["n", "o", "p", "q", "r", "s", "t", "u", "v", "w", "x", "y"];
 
 /// Creates a cluster with two nodes in one region and twelve in another, and returns it with all
