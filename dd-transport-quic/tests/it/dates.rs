@@ -34,7 +34,7 @@ impl Dated {
         params.distinguished_name = rcgen::DistinguishedName::new();
         let common_name = rcgen::DnType::CommonName;
         params.distinguished_name.push(common_name, name);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = params.self_signed(&key).unwrap().pem();
         let issuer = Issuer::new(params, key);
         Self {
@@ -57,7 +57,7 @@ impl Dated {
     }
 
     fn issue(&self, node: &str, days: i64) -> (String, String) {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let params = params(&format!("{node}.shop.dd"), 1, days);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         (certificate.pem(), key.serialize_pem())

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, date_time_ymd,
 };
 use rustls::pki_types::ServerName;
 
@@ -47,7 +47,7 @@ pub(super) fn issue(folder: &Path, hosts: &[String], replace: bool) -> Result<()
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
-    let pair = KeyPair::generate()?;
+    let pair = generate_key()?;
     let signed = params.signed_by(&pair, &authority)?;
     write(&key, &pair.serialize_pem(), PRIVATE)?;
     write(&certificate, &signed.pem(), PUBLIC)?;
@@ -65,7 +65,7 @@ pub(super) fn issue(folder: &Path, hosts: &[String], replace: bool) -> Result<()
 fn authority(folder: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
     let [certificate, key] = ["ca.pem", "ca.key"].map(|name| folder.join(name));
     if !key.exists() && !certificate.exists() {
-        write(&key, &KeyPair::generate()?.serialize_pem(), PRIVATE)?;
+        write(&key, &generate_key()?.serialize_pem(), PRIVATE)?;
     }
     let unusable = |error: &dyn std::error::Error| {
         let key = key.display();
@@ -82,6 +82,11 @@ fn authority(folder: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
         write(&certificate, &params.self_signed(&pair)?.pem(), PUBLIC)?;
     }
     Ok(Issuer::new(params, pair))
+}
+
+/// Generates a P-256 key, like those of the nodes. The default of `rcgen` depends on its version.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 fn params(subject: &str, hosts: &[String], days: u64) -> Result<CertificateParams, Failure> {

@@ -135,7 +135,7 @@ fn import_trusts_only_the_self_signed_certificate_that_it_is_given() {
         params
             .distinguished_name
             .push(rcgen::DnType::CommonName, "localhost");
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let path = folder.path().join(name);
         let certificate = params.self_signed(&key).unwrap();
         fs::write(path.with_extension("pem"), certificate.pem()).unwrap();

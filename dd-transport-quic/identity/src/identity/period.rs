@@ -63,6 +63,7 @@ pub(crate) fn day(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::identity::generate_key;
 
     #[test]
     fn the_dates_of_leaves_and_authorities_are_read() {
@@ -72,7 +73,7 @@ mod tests {
             params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expires_at);
             params
         };
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = generate_key().unwrap();
         for (starts_at, expires_at) in [(0, 5), (1_000, 2_000_000_000), (7, YEAR_10000 - 1)] {
             for is_ca in [false, true] {
                 let mut params = from(starts_at, expires_at);
