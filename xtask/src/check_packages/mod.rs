@@ -2,8 +2,8 @@
 //!
 //! The project is a temporary workspace that replaces our crates on crates.io with the unpacked
 //! `.crate` files. It has no lock file, so it gets the newest versions of all dependencies. This
-//! finds files and dependencies that a package is missing, and the errors and warnings that a
-//! dependency's update causes.
+//! finds files and dependencies that a package is missing, and the errors, warnings and changes
+//! in behaviour that a dependency's update causes.
 
 use std::fs::{create_dir_all, write};
 use std::path::Path;
@@ -17,7 +17,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const SERVICE: &str = include_str!("service.rs");
 const OWN_TLS: &str = include_str!("own_tls.rs");
 
-/// Package all crates, and check a new project that depends on the packages
+/// Package all crates, and run a new project that depends on the packages
 #[derive(Debug, Args)]
 pub(crate) struct CheckPackages {}
 
@@ -58,8 +58,8 @@ impl CheckPackages {
                 .arg("--target-dir")
                 .arg(target.join("check-packages")))
         };
-        in_project(&["check", "--workspace", "--bin", "service"])?;
-        // `--workspace` gives rustls the features that our crates enable, without building them.
+        in_project(&["run", "--bin", "service"])?;
+        // `--workspace` gives rustls the features that our crates enable.
         in_project(&["test", "--workspace", "--test", "own_tls"])
     }
 }
