@@ -21,6 +21,7 @@ mod failing_disk;
 mod former_names;
 mod golden;
 mod hostile;
+mod idle_timers;
 mod intake;
 mod joining;
 mod key_searches;
