@@ -28,6 +28,100 @@ fn count(net: &Net, name: &str, prefix: &str) -> usize {
     net[name].keys(prefix.as_bytes(), None, usize::MAX).len()
 }
 
+fn remove(net: &mut Net, name: &str, key: &str, element: &str) {
+    net.write::<OrSet<String>>(name, key, |set| assert!(set.remove(element)));
+}
+
+/// Takes the events of `replica`, and returns whether any of them reports a changed key.
+fn take_changes(replica: &mut Replica) -> bool {
+    let events = std::iter::from_fn(|| replica.poll_event());
+    events.fold(false, |any, it| any || matches!(it, Event::Changed(_)))
+}
+
+/// Returns three nodes with a cart that has been idle for 70 of its 80 s.
+fn with_an_old_cart() -> Net {
+    let mut net = Net::mesh(&NAMES);
+    set_timeout(&mut net, "cart/", Some(80));
+    insert(&mut net, "a", CART, "apple");
+    run(&mut net, 70);
+    net
+}
+
+fn assert_expires_after_a_whole_timeout(net: &mut Net) {
+    run(net, 70);
+    assert_eq!(NAMES.map(|name| count(net, name, CART)), [1; 3]);
+    run(net, 30);
+    assert_eq!(NAMES.map(|name| count(net, name, CART)), [0; 3]);
+}
+
+#[test]
+fn a_removal_that_changes_nothing_restarts_the_idle_timer() {
+    let mut net = with_an_old_cart();
+    net.disconnect("a", "c");
+    net.disconnect("b", "c");
+    insert(&mut net, "c", CART, "pear");
+    remove(&mut net, "c", CART, "pear");
+    take_changes(&mut net["a"]);
+    net.connect_all();
+    assert_eq!(net["a"].context(), net["c"].context());
+    assert!(!take_changes(&mut net["a"]), "subscribers see nothing");
+    assert_expires_after_a_whole_timeout(&mut net);
+}
+
+#[test]
+fn a_pushed_removal_of_a_removed_element_restarts_the_idle_timer() {
+    let mut net = Net::mesh(&["a", "b"]);
+    set_timeout(&mut net, "cart/", Some(80));
+    insert(&mut net, "a", CART, "apple");
+    insert(&mut net, "b", CART, "pear");
+    run(&mut net, 1);
+    net.pause_link("a", "b");
+    remove(&mut net, "a", CART, "pear");
+    run(&mut net, 4);
+    remove(&mut net, "b", CART, "pear");
+    run(&mut net, 1);
+    net.release("a", "b");
+    run(&mut net, 78);
+    assert_eq!(count(&net, "a", CART), 1);
+    run(&mut net, 30);
+    assert_eq!(count(&net, "a", CART), 0);
+}
+
+#[test]
+fn a_removal_in_another_key_does_not_restart_the_idle_timer() {
+    let mut net = with_an_old_cart();
+    insert(&mut net, "c", "cart/bob", "pear");
+    remove(&mut net, "c", "cart/bob", "pear");
+    run(&mut net, 20);
+    assert_eq!(NAMES.map(|name| count(&net, name, "cart/")), [0; 3]);
+}
+
+#[test]
+fn a_reconciliation_restarts_all_idle_timers() {
+    let mut net = with_an_old_cart();
+    net.disconnect("a", "c");
+    net.disconnect("b", "c");
+    // Without peers, c collects the tombstone, so no event of this edit is left to send.
+    let now = net.now;
+    net["c"].set_members(now, &[]);
+    insert(&mut net, "c", CART, "pear");
+    remove(&mut net, "c", CART, "pear");
+    while net["c"].status().records > 0 {
+        run(&mut net, 1);
+    }
+    let members = NAMES.map(|name| {
+        let node = crate::support::node(name);
+        dd_gossip::Member::new(node, String::new(), 1, dd_gossip::MemberState::Up)
+    });
+    let now = net.now;
+    net["c"].set_members(now, &members);
+    take_changes(&mut net["a"]);
+    net.connect_all();
+    assert!(net["a"].counts().comparisons_received > 0);
+    assert!(!take_changes(&mut net["a"]), "subscribers see nothing");
+    assert_expires_after_a_whole_timeout(&mut net);
+}
+
 /// Returns a single node with [`MANY`] keys under `cart/vip/`.
 fn with_many_keys() -> Net {
     let mut net = Net::of(&["a"]);

@@ -77,6 +77,15 @@ impl IdleTimers {
         queues.filter_map(|(prefix, queue)| Some((prefix, queue.timeout.as_ref()?)))
     }
 
+    /// Iterates over the prefixes that have a timeout and any keys, each with the start of its
+    /// oldest timer.
+    pub(crate) fn oldest(&self) -> impl Iterator<Item = (&Name, Time)> {
+        self.queues.iter().filter_map(|(prefix, queue)| {
+            let (started_at, _) = queue.timeout.and(queue.by_start.first())?;
+            Some((prefix, self.restarted_at.max(*started_at)))
+        })
+    }
+
     /// Iterates over the prefixes whose changes must be passed to
     /// [`handle_change`](Self::handle_change).
     pub(crate) fn watched_prefixes(&self) -> impl Iterator<Item = Name> + '_ {
@@ -128,6 +137,11 @@ impl IdleTimers {
         if self.queues.keys().any(|prefix| key.starts_with(prefix)) {
             self.set_timer(key, now, keys);
         }
+    }
+
+    /// Restarts all timers, in O(1).
+    pub(crate) fn restart_all(&mut self, now: Time) {
+        self.restarted_at = now;
     }
 
     /// Returns when the first timer runs out, apart from the checked ones if `skips_checked` is
