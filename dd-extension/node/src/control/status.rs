@@ -108,6 +108,7 @@ pub(crate) struct Region {
 pub(crate) struct IdleTimeout {
     pub(crate) prefix: String,
     pub(crate) timeout_ms: f64,
+    pub(crate) oldest_timer_ms: Option<f64>,
 }
 
 /// A role of an application in the cluster.

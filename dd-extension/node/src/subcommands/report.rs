@@ -74,6 +74,9 @@ fn write_data(status: &Status, out: &mut String) -> fmt::Result {
             out,
             "expiry   keys under \"{prefix}\" after {timeout} without a write"
         )?;
+        if let Some(oldest) = rule.oldest_timer_ms.map(format_duration_ms) {
+            writeln!(out, "         their oldest timer has run for {oldest}")?;
+        }
     }
     if let Some((in_use, limit)) = status.memory_in_use_bytes.zip(status.memory_limit_bytes) {
         let (in_use, limit) = (in_use / MB, limit / MB);
@@ -441,10 +444,14 @@ mod tests {
 
     #[test]
     fn idle_timeouts_are_shown() {
-        let rules = json!([{ "prefix": "cart/", "timeout_ms": 90_000.0 }]);
+        let rules = json!([
+            { "prefix": "cart/", "timeout_ms": 90_000.0 },
+            { "prefix": "list/", "timeout_ms": 90_000.0, "oldest_timer_ms": 5000.0 },
+        ]);
         let text = report(&json!({ "node": "a", "idle_timeouts": rules })).unwrap();
-        let line = "\nexpiry   keys under \"cart/\" after 1m 30s without a write\n";
+        let line = "\nexpiry   keys under \"cart/\" after 1m 30s without a write\nexpiry";
         assert!(text.contains(line), "{text}");
+        assert!(text.contains("oldest timer has run for 5s\n"), "{text}");
     }
 
     #[test]

@@ -129,10 +129,13 @@ fn data_section(status: &StoreStatus) -> Value {
     let replica = &status.replica;
     let prefixes = status.prefixes.iter();
     let prefixes = prefixes.map(|(prefix, keys)| json!({ "prefix": prefix, "keys": keys }));
-    let idle_timeouts = status
-        .idle_timeouts
-        .iter()
-        .map(|(prefix, timeout)| json!({ "prefix": prefix, "timeout_ms": millis(timeout) }));
+    let idle_timeouts = status.idle_timeouts.iter().map(|(prefix, timeout)| {
+        json!({
+            "prefix": prefix,
+            "timeout_ms": millis(timeout),
+            "oldest_timer_ms": status.oldest_idle_timers.get(prefix).map(millis),
+        })
+    });
     let awaited = status.records_awaited.by_peer.iter();
     let awaited: BTreeMap<_, _> = awaited.map(|(node, n)| (node.as_str(), n)).collect();
     json!({

@@ -5,6 +5,7 @@ mod access;
 mod clocks;
 mod data;
 mod departures;
+mod idle_timeouts;
 mod members;
 mod primary;
 mod refusals;
@@ -69,6 +70,7 @@ impl StoreStatus {
         diagnosis.check_secret_files();
         diagnosis.check_lag();
         diagnosis.check_expired_values();
+        diagnosis.check_idle_timeouts();
         diagnosis.check_progress();
         // The sort is stable, so problems of the same kind stay ordered by node.
         diagnosis.found.sort_by_key(|problem| problem.kind);
