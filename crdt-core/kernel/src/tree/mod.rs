@@ -21,6 +21,8 @@ pub(super) mod hint;
 pub(super) mod names;
 pub(super) mod node;
 pub(super) mod node_buffer;
+pub(super) mod node_copy;
+pub(super) mod node_map;
 pub(super) mod packed;
 pub(super) mod packed_tombstone;
 pub(super) mod prefetch;

@@ -97,7 +97,7 @@ impl Subtree {
 }
 
 /// Concatenates `parts`, copying each byte only once.
-fn concat(parts: [&[u8]; 3]) -> Arc<[u8]> {
+pub(super) fn concat(parts: [&[u8]; 3]) -> Arc<[u8]> {
     let len = parts.iter().map(|part| part.len()).sum();
     let mut all: Arc<[u8]> = repeat_n(0, len).collect();
     let mut rest = Arc::make_mut(&mut all);

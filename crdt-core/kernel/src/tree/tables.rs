@@ -56,6 +56,13 @@ impl Tables {
         }
     }
 
+    /// Returns `true` if every index of `other` has the same meaning in these tables.
+    pub(crate) fn extends(&self, other: &Self) -> bool {
+        let (ours, theirs) = (self.lists(), other.lists());
+        core::ptr::eq(ours, theirs)
+            || ours.origins.starts_with(&theirs.origins) && ours.names.starts_with(&theirs.names)
+    }
+
     fn lists_mut(&mut self) -> &mut Lists {
         Arc::make_mut(self.0.get_or_insert_default())
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use crdt_core::kernel::Node;
+use crdt_core::kernel::{NodeCopy, NodeRef};
 use crdt_core::{
     Crdt, Element, GSet, List, LwwMap, LwwRegisterView, OrMap, OrSet, Payload, PayloadError,
 };
@@ -14,12 +14,12 @@ use serde::{Serialize, Serializer};
 /// Taking a snapshot is O(1), and holding one blocks no other caller. Data that the store has since
 /// replaced stays in memory until the snapshot is dropped.
 pub struct Snapshot<T> {
-    node: Option<Node>,
+    node: Option<NodeCopy>,
     value: PhantomData<fn() -> T>,
 }
 
 impl<T: Crdt> Snapshot<T> {
-    pub(crate) fn new(node: Option<Node>) -> Self {
+    pub(crate) fn new(node: Option<NodeCopy>) -> Self {
         Self {
             node,
             value: PhantomData,
@@ -28,7 +28,7 @@ impl<T: Crdt> Snapshot<T> {
 
     /// Returns a view of the value.
     pub fn view(&self) -> T::View<'_> {
-        T::view(self.node.as_ref().map(Node::as_ref))
+        T::view(self.node())
     }
 
     /// Returns true if the key held a value of this type.
@@ -37,7 +37,11 @@ impl<T: Crdt> Snapshot<T> {
     }
 
     pub(crate) fn same(&self, other: &Self) -> bool {
-        self.node == other.node
+        self.node() == other.node()
+    }
+
+    pub(crate) fn node(&self) -> Option<NodeRef<'_>> {
+        self.node.as_ref().map(NodeCopy::as_ref)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads of the replica. While a long operation holds the replica lock, they use the *stale view*,
 //! a snapshot from before that operation.
 
-use crdt_core::kernel::{Node, NodeRef};
+use crdt_core::kernel::{Node, NodeCopy, NodeRef};
 use crdt_core::{Name, Shape};
 use dd_gossip::{Replica, Values, View};
 use parking_lot::RwLockReadGuard;
@@ -42,10 +42,22 @@ pub(crate) fn has_passed(deadline: Option<u64>) -> bool {
 }
 
 impl Inner {
-    /// Returns an O(1) snapshot of the value of `shape` at `key`.
-    pub(crate) fn value(&self, key: &[u8], shape: &Shape, on_mismatch: OnMismatch) -> Option<Node> {
-        self.look_up(key, shape.name(), on_mismatch, |stored| {
+    /// Returns the tree of the value of `shape` at `key`, in O(1).
+    pub(crate) fn tree(&self, key: &[u8], shape: &Shape) -> Option<Node> {
+        self.look_up(key, shape.name(), OnMismatch::Ignore, |stored| {
             stored.visible().map(NodeRef::to_node)
+        })
+    }
+
+    /// Returns an O(1) snapshot of the value of `shape` at `key`.
+    pub(crate) fn value(
+        &self,
+        key: &[u8],
+        shape: &Shape,
+        on_mismatch: OnMismatch,
+    ) -> Option<NodeCopy> {
+        self.look_up(key, shape.name(), on_mismatch, |stored| {
+            stored.visible().map(NodeCopy::of)
         })
     }
 

@@ -7,7 +7,6 @@ use dd_gossip::{Changed, Replica, RevocableView, Transaction, UpdateError, View}
 use super::{ByteStore, KeyChanges};
 use crate::api::heard;
 use crate::error::StoreError;
-use crate::state::reads::OnMismatch;
 use crate::wall_clock::wall;
 
 /// Options for [`ByteStore::write`].
@@ -56,7 +55,7 @@ impl ByteStore {
         let shapes: Vec<Shape> =
             store.read_values(|values| values.shapes(key).filter_map(Shape::parse).collect());
         let trees = shapes.into_iter().filter_map(|shape| {
-            let tree = store.value(key, &shape, OnMismatch::Ignore)?;
+            let tree = store.tree(key, &shape)?;
             Some((shape, tree))
         });
         Ok(trees.collect())
