@@ -61,10 +61,23 @@ fn watchers_of_prefixes<'a>(
     std::iter::from_fn(next).flatten().map(|dirty| &**dirty)
 }
 
+/// Returns the index of `dirty` in `watchers`. This is O(1), unless `dirty` is in other lists too.
+fn position_in(watchers: &[Arc<DirtyKeys>], dirty: &Arc<DirtyKeys>) -> Option<usize> {
+    let is_it = |other: &Arc<DirtyKeys>| Arc::ptr_eq(other, dirty);
+    let last_known = dirty.position.load(Ordering::Relaxed);
+    match watchers.get(last_known).is_some_and(is_it) {
+        true => Some(last_known),
+        false => watchers.iter().position(is_it),
+    }
+}
+
 /// The keys that have changed since one subscriber last fetched them.
 #[derive(Debug, Default)]
 pub(crate) struct DirtyKeys {
     pub(crate) due: Mutex<DirtyState>,
+    /// The index in the list of watchers in which this was last placed, so that removing it needs no
+    /// search. A subscription is only in one list.
+    position: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -223,7 +236,9 @@ impl Subscribers {
     }
 
     fn add(&self, to: &mut Watchers, name: Name, dirty: Arc<DirtyKeys>) {
-        to.entry(name).or_default().push(dirty);
+        let watchers = to.entry(name).or_default();
+        dirty.position.store(watchers.len(), Ordering::Relaxed);
+        watchers.push(dirty);
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -233,7 +248,12 @@ impl Subscribers {
 
     fn remove(&self, all: &mut Watchers, name: &[u8], dirty: &Arc<DirtyKeys>) {
         if let Some(watchers) = all.get_mut(name) {
-            watchers.retain(|other| !Arc::ptr_eq(other, dirty));
+            if let Some(position) = position_in(watchers, dirty) {
+                watchers.swap_remove(position);
+                if let Some(moved) = watchers.get(position) {
+                    moved.position.store(position, Ordering::Relaxed);
+                }
+            }
             if watchers.is_empty() {
                 all.remove(name);
             }
@@ -374,6 +394,29 @@ mod tests {
             subscribers.unsubscribe_from_keys(room, dirty);
         }
         assert!(subscribers.is_empty() && subscribers.by_rest.lock().is_empty());
+    }
+
+    #[test]
+    fn subscriptions_are_removed_without_a_search() {
+        const COUNT: usize = 101;
+        let subscribers = Subscribers::default();
+        let all = [(); COUNT].map(|()| subscribers.add_to_key(Name::from("key")));
+        // This watcher's position belongs to another list.
+        let shared = subscribers.add_to_key(Name::from("key"));
+        subscribers.register_key(Name::from("other"), Arc::clone(&shared));
+        subscribers.remove_from_key(b"key", &shared);
+        for n in 0..COUNT {
+            let dirty = &all[n * 37 % COUNT];
+            let by_key = subscribers.by_key.lock();
+            let watchers = &by_key[&Name::from("key")];
+            assert_eq!(watchers.len(), COUNT - n);
+            let position = dirty.position.load(Ordering::Relaxed);
+            assert!(Arc::ptr_eq(&watchers[position], dirty));
+            drop(by_key);
+            subscribers.remove_from_key(b"key", dirty);
+        }
+        subscribers.remove_from_key(b"other", &shared);
+        assert!(subscribers.is_empty() && subscribers.by_key.lock().is_empty());
     }
 
     #[test]
