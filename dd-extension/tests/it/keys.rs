@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dd_extension::types::{LwwRegister, OrSet, PnCounter};
-use dd_extension::{Key, Keys, Store, StoreError};
+use dd_extension::{Key, Keys, Store, StoreConfig, StoreError};
 
 use crate::node::{Node, soon};
 
@@ -196,4 +196,39 @@ async fn value_reads_a_register() {
     let wrong = Key::<LwwRegister<(u64, u64)>>::new("motd");
     let error = node.store.value(&wrong).unwrap_err();
     assert!(matches!(error, StoreError::Payload(_)), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn pages_skip_the_expired_keys_that_an_absent_member_keeps() {
+    // More than a page visits under the lock.
+    const EXPIRED: usize = 2100;
+    let mut cluster =
+        dd_testkit::TestCluster::with_nodes(StoreConfig::default(), &["a", "b"]).await;
+    let a = cluster.store("a");
+    let ttl = Duration::from_secs(30);
+    for n in 0..EXPIRED {
+        a.update_with_ttl(&USERS.key(n), ttl, |n| n.add(1)).unwrap();
+    }
+    let expected = ["user/", "user/x", "user/y"];
+    expected.iter().for_each(|key| write(&a, key));
+    cluster.converged().await;
+    cluster.crash("b");
+    tokio::time::sleep(2 * ttl).await;
+    assert_eq!(a.status().unwrap().replica.keys, EXPIRED + 3);
+    for size in [1, 2, usize::MAX] {
+        assert_eq!(by_pages(&a, "user/", size), expected);
+    }
+
+    // The part of a listing that holds the lock gives up instead of walking them all.
+    let view = a.by_bytes().view();
+    let page = |after, effort| {
+        view.values(u64::MAX - 1)
+            .page_within(b"user/", after, 1, effort)
+    };
+    assert_eq!(page(None, 1), Some(vec!["user/".into()]));
+    assert_eq!(page(Some(b"user/"), EXPIRED), None);
+    assert_eq!(
+        page(Some(b"user/"), EXPIRED + 1),
+        Some(vec!["user/x".into()])
+    );
 }

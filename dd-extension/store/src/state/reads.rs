@@ -9,6 +9,10 @@ use parking_lot::RwLockReadGuard;
 use crate::state::{INITIAL_LOCK_TIMEOUT, Inner, MAX_LOCK_TIMEOUT};
 use crate::wall_clock::wall;
 
+/// Maximum number of keys that a listing visits under the replica lock. That takes well under a
+/// millisecond, and is more than the pages of the store's own iterators.
+const MAX_LOCKED_KEYS: usize = 2048;
+
 /// What a read does if its key only has values of other types.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnMismatch {
@@ -131,8 +135,17 @@ impl Inner {
         )
     }
 
+    /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
+    ///
+    /// Expired keys stay in the tree while a member is down, so even a short page can take long.
+    /// Such a page is read from a snapshot instead of under the lock.
     pub(crate) fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
-        self.read_values(|values| values.page(prefix, after, limit))
+        let page =
+            self.read_values(|values| values.page_within(prefix, after, limit, MAX_LOCKED_KEYS));
+        page.unwrap_or_else(|| {
+            let view = self.read_or_stale(Replica::freeze, View::clone);
+            view.values(wall()).page(prefix, after, limit)
+        })
     }
 
     #[inline]
