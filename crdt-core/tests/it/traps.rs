@@ -103,21 +103,57 @@ fn asymmetric_serialization_is_rejected() {
     assert_eq!(refused(&OneSided { n: 3 }), PayloadError::ReadsDifferently);
 }
 
-/// Payloads are checked by decoding them again. That check misses a field that serde skipped if the
-/// next field's bytes happen to decode as its value.
+fn is_false(flag: &bool) -> bool {
+    !flag
+}
+
 #[test]
-fn a_skipped_field_that_is_filled_from_the_next_goes_unnoticed() {
-    #[derive(Serialize, Deserialize, Debug, PartialEq)]
-    struct Filled {
-        #[serde(skip_serializing_if = "is_zero")]
-        first: u8,
-        second: u32,
+fn a_skipped_field_that_would_be_filled_from_the_next_is_rejected() {
+    #[derive(Serialize, Deserialize)]
+    struct Settings {
+        #[serde(skip_serializing_if = "is_false")]
+        muted: bool,
+        mails: Option<bool>,
     }
-    fn is_zero(n: &u8) -> bool {
-        *n == 0
+    #[derive(Serialize, Deserialize)]
+    enum Versioned {
+        V1 {
+            #[serde(skip_serializing_if = "is_false", rename(serialize = "isMuted"))]
+            muted: bool,
+            mails: Option<bool>,
+        },
     }
-    let (first, second) = (0, 128);
-    assert_eq!(check_payload(&Filled { first, second }), Ok(()));
+    let (muted, mails) = (false, Some(false));
+    let said = refused(&Settings { muted, mails }).to_string();
+    assert!(said.contains("`muted`") && said.contains("Json"), "{said}");
+    let said = refused(&vec![Versioned::V1 { muted, mails }]).to_string();
+    assert!(said.contains("`isMuted`"), "{said}");
+    assert_eq!(check_payload(&Settings { muted: true, mails }), Ok(()));
+
+    // What an earlier release has stored reads as it did there.
+    let mut old = empty::<LwwRegister<Option<bool>>>(1);
+    update(&mut old, |it| it.set(&mails));
+    let new = Causal::<LwwRegister<Settings>>::load(&old.encode(), replica(2)).unwrap();
+    let read = new.view().get().unwrap().unwrap();
+    assert_eq!((read.muted, read.mails), (true, None));
+}
+
+#[test]
+fn a_skipped_field_that_is_never_deserialized_is_accepted() {
+    #[derive(Serialize, Deserialize)]
+    struct Cached {
+        #[serde(skip_serializing_if = "is_false", skip_deserializing)]
+        is_dirty: bool,
+        #[serde(skip)]
+        _uses: u8,
+        mails: Option<bool>,
+    }
+    let value = || Cached {
+        is_dirty: false,
+        _uses: 3,
+        mails: Some(false),
+    };
+    assert_eq!(check_payload(&[value(), value()]), Ok(()));
 }
 
 #[test]

@@ -50,7 +50,8 @@ use serde_json::Value;
 ///
 /// JSON is larger and slower than the default encoding. A value written as `T` cannot be read as
 /// `Json<T>`. Reading JSON that `T` does not accept fails with
-/// [`PayloadError::Json`](crdt_core::PayloadError::Json).
+/// [`PayloadError::Json`](crdt_core::PayloadError::Json). So does writing a value that JSON can't
+/// hold, such as an infinite float or NaN, or a map whose keys are structs.
 ///
 /// In a human-readable format, such as a view of a record passed to `serde_json`, a `Json<T>`
 /// appears exactly like a `T`.
@@ -82,8 +83,27 @@ impl<T: Serialize> Serialize for Json<T> {
         if serializer.is_human_readable() && !IN_STORED_TEXT.get() {
             return self.0.serialize(serializer);
         }
-        let text = in_stored_text(|| serde_json::to_string(&self.0)).map_err(S::Error::custom)?;
-        serializer.serialize_str(&text)
+        let text = in_stored_text(|| serde_json::to_string(&self.0));
+        // JSON has `null` in place of a non-finite float, so other text needs no inspection.
+        let is_plain = text.as_ref().is_ok_and(|text| !text.contains("null"));
+        if is_plain || IN_STORED_TEXT.get() {
+            return serializer.serialize_str(&text.map_err(S::Error::custom)?);
+        }
+        serializer.serialize_newtype_struct(JSON_TEXT, &Converted(&self.0, text))
+    }
+}
+
+/// A value and the result of converting it to JSON. The store's writer inspects the value, as a
+/// human-readable format, before it asks for the text.
+struct Converted<'a, T>(&'a T, serde_json::Result<String>);
+
+impl<T: Serialize> Serialize for Converted<'_, T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let text = self.1.as_ref().map_err(S::Error::custom)?;
+        match serializer.is_human_readable() {
+            true => self.0.serialize(serializer),
+            false => serializer.serialize_str(text),
+        }
     }
 }
 
@@ -123,6 +143,15 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for StoredText<T> {
             })));
         }
         Ok(parsed)
+    }
+
+    /// The store calls this with the text of a value that is about to be written.
+    fn visit_borrowed_str<E: de::Error>(self, text: &'de str) -> Result<Self::Value, E> {
+        let parsed = parse_stored(text).map_err(|_| match serde_json::from_str(text) {
+            Ok(written) => E::custom(in_stored_text(|| diagnosis::explain_write::<T>(&written))),
+            Err(error) => E::custom(error),
+        });
+        parsed.map(Ok)
     }
 
     /// Binary formats other than that of the store call this.

@@ -128,12 +128,91 @@ fn text_that_is_not_json_is_a_postcard_error() {
     }
 }
 
+/// A binary value whose first string is valid JSON can't be told from a `Json` of another type.
+#[test]
+fn a_binary_string_that_is_valid_json_is_a_json_error() {
+    let error = error_as::<Json<Address>>("4711");
+    assert!(matches!(error, PayloadError::Json(_)), "{error}");
+}
+
+/// Returns the message with which a write of `value` is refused.
+fn refusal<V: Payload>(value: V) -> String {
+    let error = check_payload(&Json(value)).unwrap_err();
+    let said = error.to_string();
+    assert!(matches!(error, PayloadError::Json(_)), "{said}");
+    for wrong in ["postcard", "every release"] {
+        assert!(!said.contains(wrong), "{said}");
+    }
+    said
+}
+
 #[test]
 fn a_value_that_json_cannot_hold_is_refused_with_its_place() {
-    let said = check_payload(&Json([0.0, f64::NAN]))
-        .unwrap_err()
-        .to_string();
+    let said = refusal([0.0, f64::NAN]);
     assert!(said.contains("expected f64, found null at `[1]`"), "{said}");
+    assert!(said.contains("JSON has no number for NaN"), "{said}");
+}
+
+#[test]
+fn a_non_finite_float_that_would_read_back_differently_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    struct Offer {
+        limit: Option<f32>,
+    }
+    let limit = Some(f32::INFINITY);
+    let said = refusal(Offer { limit });
+    assert!(said.contains("no number for inf in `limit`"), "{said}");
+    assert!(said.contains("as a string"), "{said}");
+    let said = refusal(BTreeMap::from([(1, vec![None, Some(f64::NEG_INFINITY)])]));
+    assert!(said.contains("no number for -inf"), "{said}");
+    let said = refusal([Json(Some(f64::NAN))]);
+    assert!(said.contains("no number for NaN"), "{said}");
+    assert_eq!(check_payload(&Json(Offer { limit: None })), Ok(()));
+    assert_eq!(check_payload(&(limit, Json(None::<f64>))), Ok(()));
+}
+
+#[test]
+fn a_non_finite_float_that_reads_back_is_accepted() {
+    #[derive(Serialize, Deserialize)]
+    struct Offer {
+        #[serde(deserialize_with = "null_is_unlimited")]
+        limit: f64,
+    }
+    fn null_is_unlimited<'de, D: serde::Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
+        Ok(Option::deserialize(from)?.unwrap_or(f64::INFINITY))
+    }
+    let limit = f64::INFINITY;
+    assert_eq!(check_payload(&Json(Offer { limit })), Ok(()));
+    assert!(refusal(Offer { limit: -limit }).contains("-inf"));
+}
+
+#[test]
+fn a_refused_write_has_the_message_of_serde() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(try_from = "u8")]
+    struct Age(u8);
+    impl TryFrom<u8> for Age {
+        type Error = &'static str;
+        fn try_from(age: u8) -> Result<Self, Self::Error> {
+            (age < 150).then_some(Self(age)).ok_or("nobody is that old")
+        }
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Required {
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        tags: Vec<u8>,
+    }
+    let deep = (0..130).fold(json!(1), |inner, _| json!([inner]));
+    let pairs = BTreeMap::from([((1, 2), 3)]);
+    for (said, expected) in [
+        (refusal(pairs.clone()), "key must be a string"),
+        (refusal([Json(pairs)]), "key must be a string"),
+        (refusal([Age(200)]), "nobody is that old at `[0]`"),
+        (refusal(Required { tags: vec![] }), "missing field `tags`"),
+        (refusal(deep), "recursion limit exceeded"),
+    ] {
+        assert!(said.contains(expected), "{said}");
+    }
 }
 
 #[test]

@@ -62,7 +62,11 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for DepthLimitedReader<'_, D> 
         let Self(inner, levels) = self;
         if name == JSON_TEXT {
             let text = <&str>::deserialize(inner)?;
-            return visitor.visit_str(text).map_err(|error: value::Error| {
+            let value = match levels.is_check.get() {
+                true => visitor.visit_borrowed_str(text),
+                false => visitor.visit_str(text),
+            };
+            return value.map_err(|error: value::Error| {
                 levels.json_error.set(Some(error.to_string()));
                 D::Error::custom(error)
             });

@@ -1,5 +1,6 @@
 //! A serializer adapter that enforces the nesting limit.
 
+use alloc::string::ToString;
 use core::fmt;
 
 use serde::Serialize;
@@ -8,7 +9,8 @@ use serde::ser::{
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
 
-use crate::nesting::{Level, Levels};
+use crate::nesting::inspect::Inspector;
+use crate::nesting::{JSON_TEXT, Level, Levels, Omission};
 
 /// Wraps a serializer, or a value to be serialized, to track the nesting depth.
 pub(crate) struct DepthLimitedWriter<'l, T>(pub(crate) T, pub(crate) &'l Levels);
@@ -106,6 +108,13 @@ impl<'l, S: Serializer> Serializer for DepthLimitedWriter<'l, S> {
         name: &'static str,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
+        if name == JSON_TEXT {
+            if let Err(error) = value.serialize(Inspector::new(&self.1.omitted)) {
+                self.1.json_error.set(Some(error.to_string()));
+                return Err(S::Error::custom(error));
+            }
+            return value.serialize(self.0);
+        }
         let _level = enter(self.1)?;
         let value = DepthLimitedWriter(value, self.1);
         self.0.serialize_newtype_struct(name, &value)
@@ -171,6 +180,7 @@ macro_rules! fields {
             }
 
             fn skip_field(&mut self, key: &'static str) -> Result<(), S::Error> {
+                self.levels.omitted.borrow_mut().add(Omission::Field(key));
                 self.inner.skip_field(key)
             }
 

@@ -23,9 +23,21 @@ pub(super) fn explain<T: DeserializeOwned>(stored: &Value) -> String {
     T::deserialize(Reader(stored)).map_or_else(|error| error.to_string(), |_| REJECTED.to_owned())
 }
 
+/// Like [`explain`], but keeps the message of a custom `Deserialize`. The value is the caller's own,
+/// and that message is all that says why it can't be written.
+pub(super) fn explain_write<T: DeserializeOwned>(written: &Value) -> String {
+    let Err(mut rejection) = T::deserialize(Reader(written)) else {
+        return REJECTED.to_owned();
+    };
+    rejection.reason = rejection.custom.take().unwrap_or(rejection.reason);
+    rejection.to_string()
+}
+
 #[derive(Debug)]
 struct Rejection {
     reason: String,
+    /// The message that [`REJECTED`] replaces.
+    custom: Option<String>,
     /// For example `.orders[_].items[2]`, where `[_]` is an entry of a map.
     path: String,
 }
@@ -34,6 +46,7 @@ impl Rejection {
     fn new(reason: String) -> Self {
         Self {
             reason,
+            custom: None,
             path: String::new(),
         }
     }
@@ -68,8 +81,11 @@ impl fmt::Display for Rejection {
 impl std::error::Error for Rejection {}
 
 impl de::Error for Rejection {
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self::new(REJECTED.to_owned())
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        Self {
+            custom: Some(message.to_string()),
+            ..Self::new(REJECTED.to_owned())
+        }
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
