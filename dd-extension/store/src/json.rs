@@ -25,8 +25,8 @@ use serde_json::Value;
 /// steps for each kind of change.
 ///
 /// ```
-/// use dd_extension::types::{Json, LwwRegister};
-/// use dd_extension::{Keys, Store, StoreError};
+/// use dd_extension::types::{Json, LwwRegister, PayloadError};
+/// use dd_extension::{Keys, Store};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Default, Serialize, Deserialize)]
@@ -40,10 +40,13 @@ use serde_json::Value;
 /// const USERS: Keys<LwwRegister<Json<User>>> = Keys::with_prefix("user/");
 ///
 /// fn rename(store: &Store, id: u64, name: &str) -> Result<(), Box<dyn std::error::Error>> {
-///     let key = USERS.key(id);
-///     let mut user = store.value(&key)?.unwrap_or_default();
-///     user.name = name.to_owned();
-///     store.update(&key, |stored| stored.set(&user))?;
+///     // Read and write in one call, so that no other thread's change comes in between.
+///     store.try_update(&USERS.key(id), |stored| {
+///         let mut user = stored.view().get()?.unwrap_or_default();
+///         user.name = name.to_owned();
+///         stored.set(&user);
+///         Ok::<_, PayloadError>(())
+///     })?;
 ///     Ok(())
 /// }
 /// ```

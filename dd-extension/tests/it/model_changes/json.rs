@@ -1,6 +1,6 @@
 //! Changes of a `Json` payload.
 
-use dd_extension::types::{Json, LwwRegister};
+use dd_extension::types::{Json, LwwRegister, PayloadError};
 use dd_extension::{Error, Keys, Store};
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +18,14 @@ struct User {
 const USERS: Keys<LwwRegister<Json<User>>> = Keys::with_prefix("user/");
 
 fn rename(store: &Store, id: u32, name: &str) -> Result<(), Error> {
-    // Change the stored value, because a new `User` would lack the unknown fields.
-    let mut user = store.value(&USERS.key(id))?.unwrap_or_default();
-    user.name = name.to_owned();
-    Ok(store.update(&USERS.key(id), |stored| stored.set(&user))?)
+    // Read and write in one call, so that no other thread's change comes in between.
+    Ok(store.try_update(&USERS.key(id), |stored| {
+        // Change the stored value, because a new `User` would lack the unknown fields.
+        let mut user = stored.view().get()?.unwrap_or_default();
+        user.name = name.to_owned();
+        stored.set(&user);
+        Ok::<_, PayloadError>(())
+    })?)
 }
 
 pub(super) fn rows() -> Vec<Row> {
@@ -116,4 +120,29 @@ pub(super) fn rows() -> Vec<Row> {
             ],
         },
     ]
+}
+
+#[tokio::test]
+async fn a_rename_keeps_the_changes_of_another_thread() {
+    const VISITS: u64 = 1000;
+    let node = crate::node::Node::alone().await;
+    let (store, key) = (&node.store, USERS.key(1));
+    let visits = |user: &User| user.unknown.get("visits").and_then(|it| it.as_u64());
+    std::thread::scope(|scope| {
+        let visitor = scope.spawn(|| {
+            for _ in 0..VISITS {
+                let visit = store.update(&key, |stored| {
+                    let mut user = stored.view().get().unwrap().unwrap_or_default();
+                    let count = visits(&user).unwrap_or(0) + 1;
+                    user.unknown.insert("visits".to_owned(), count.into());
+                    stored.set(&user);
+                });
+                visit.unwrap();
+            }
+        });
+        while !visitor.is_finished() {
+            rename(store, 1, "Ann").unwrap();
+        }
+    });
+    assert_eq!(visits(&store.value(&key).unwrap().unwrap()), Some(VISITS));
 }
