@@ -8,6 +8,7 @@ const PROCESS_CHECKS: &[&str] = &[
     "crash",
     "failover",
     "workers",
+    "carts",
     "recipes",
     "upgrade",
     "memory",

@@ -1,6 +1,7 @@
 //! Checks that run real `dd-node` processes, such as `cargo xtask crash` and `cargo xtask upgrade`.
 
 mod browser;
+mod carts;
 mod crash;
 #[cfg(target_os = "linux")]
 mod deployments;
@@ -25,6 +26,7 @@ enum Command {
     Crash(crash::Crash),
     Failover(failover::Failover),
     Workers(workers::Workers),
+    Carts(carts::Carts),
     Recipes(recipes::Recipes),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
@@ -44,6 +46,7 @@ fn main() -> ExitCode {
         Command::Crash(crash) => crash.run(),
         Command::Failover(failover) => failover.run(),
         Command::Workers(workers) => workers.run(),
+        Command::Carts(carts) => carts.run(),
         Command::Recipes(recipes) => recipes.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),
