@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crdt_core::{OrSet, PnCounter};
-use dd_gossip::{Event, Replica};
+use dd_gossip::{Event, Member, MemberState, Replica, Time};
 
 use crate::support::net::Net;
-use crate::support::{WALL, insert};
+use crate::support::{WALL, insert, node};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const CART: &str = "cart/ann";
@@ -109,10 +109,7 @@ fn a_reconciliation_restarts_all_idle_timers() {
     while net["c"].status().records > 0 {
         run(&mut net, 1);
     }
-    let members = NAMES.map(|name| {
-        let node = crate::support::node(name);
-        dd_gossip::Member::new(node, String::new(), 1, dd_gossip::MemberState::Up)
-    });
+    let members = NAMES.map(|name| Member::new(node(name), String::new(), 1, MemberState::Up));
     let now = net.now;
     net["c"].set_members(now, &members);
     take_changes(&mut net["a"]);
@@ -146,6 +143,20 @@ fn idle_timers_are_started_and_stopped_in_batches() {
     run(&mut net, 100);
     assert!(net["a"].data_bytes() < without + all / 100);
     assert_eq!(count(&net, "a", "cart/"), MANY);
+}
+
+#[test]
+fn only_an_added_or_removed_prefix_visits_its_keys() {
+    let mut net = with_many_keys();
+    let has_keys_to_visit = |net: &Net| net["a"].poll_timeout() == Time::ZERO;
+    run(&mut net, 1);
+    set_timeout(&mut net, "cart/", Some(60));
+    assert!(has_keys_to_visit(&net));
+    run(&mut net, 1);
+    for (prefix, timeout) in [("other/", Some(60)), ("cart/", Some(90)), ("other/", None)] {
+        set_timeout(&mut net, prefix, timeout);
+        assert!(!has_keys_to_visit(&net), "{prefix} {timeout:?}");
+    }
 }
 
 #[test]
