@@ -138,6 +138,17 @@ fn a_skipped_field_that_would_be_filled_from_the_next_is_rejected() {
     assert_eq!((read.muted, read.mails), (true, None));
 }
 
+/// Serde does not call `skip_field` for a field without a name, as the docs of `Payload` warn.
+#[test]
+fn a_skipped_tuple_field_that_is_filled_from_the_next_goes_unnoticed() {
+    #[derive(Serialize, Deserialize)]
+    struct Pair(
+        #[serde(skip_serializing_if = "is_false")] bool,
+        Option<bool>,
+    );
+    assert_eq!(check_payload(&Pair(false, Some(false))), Ok(()));
+}
+
 #[test]
 fn a_skipped_field_that_is_never_deserialized_is_accepted() {
     #[derive(Serialize, Deserialize)]

@@ -159,7 +159,13 @@ fn a_non_finite_float_that_would_read_back_differently_is_refused() {
     struct Offer {
         limit: Option<f32>,
     }
+    #[derive(Serialize, Deserialize)]
+    struct Sparse {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        limit: Option<f32>,
+    }
     let limit = Some(f32::INFINITY);
+    assert_eq!(refusal(Sparse { limit }), refusal(Offer { limit }));
     let said = refusal(Offer { limit });
     assert!(said.contains("no number for inf in `limit`"), "{said}");
     assert!(said.contains("as a string"), "{said}");
