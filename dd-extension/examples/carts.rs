@@ -16,8 +16,8 @@
 //! target/debug/examples/carts c /tmp/carts /tmp/carts-secret 60 127.0.0.1:{7413,7411,7412}
 //! ```
 //!
-//! Type `add cart-1 ann apple` into one, and `show cart-1`, `owner ann` or `top` into another.
-//! Ctrl-D stops a node.
+//! Type `new ann` into one, which prints the ID of a cart. Then try `add ID apple`, `show ID`,
+//! `owner ann` and `top` on any node. Ctrl-D stops a node.
 //!
 //! `cargo xtask carts` checks this program through restarts that come more often than the TTL.
 
@@ -25,12 +25,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use dd_extension::certificates::SharedSecret;
 use dd_extension::types::{LwwRegister, PnCounterMap, record};
 use dd_extension::{
-    Change, Cluster, ClusterConfig, DistributedData, Error, Key, Keys, Store, StoreConfig,
+    Change, Cluster, ClusterConfig, Consistency, DistributedData, Error, Key, Keys, Store,
+    StoreConfig,
 };
 use tokio::sync::mpsc;
 
@@ -83,14 +84,27 @@ record! {
 
 const CARTS: Keys<Cart> = Keys::with_prefix("cart/");
 
-/// Adds one `product` to a cart, which then expires if nobody changes it for `ttl`.
-fn add(store: &Store, cart: &str, owner: &str, product: &str, ttl: Duration) -> Result<(), Error> {
-    store.update_with_ttl(&CARTS.key(cart), ttl, |cart| {
-        cart.owner().set(owner);
-        cart.items().entry(product).add(1);
-    })?;
-    store.update(&POPULARITY, |all| all.entry(product).add(1))?;
-    Ok(())
+/// Creates an empty cart, which expires if nobody changes it for `ttl`. `id` must be new.
+fn create(store: &Store, id: &str, owner: &str, ttl: Duration) -> Result<(), Error> {
+    Ok(store.update_with_ttl(&CARTS.key(id), ttl, |cart| cart.owner().set(owner))?)
+}
+
+/// Adds one `product` to a cart, and renews its TTL. Returns `false` if the cart has expired.
+///
+/// The user then needs a new cart. This node may have missed a renewal, and a write to the expired
+/// key would discard its items on all nodes.
+fn add(store: &Store, id: &str, product: &str, ttl: Duration) -> Result<bool, Error> {
+    let cart = CARTS.key(id);
+    let deadline = store.now().checked_add(ttl);
+    Ok(store.update_together(|tx| {
+        let exists = !tx.view(&cart).owner().is_empty();
+        if exists {
+            tx.edit(&cart).items().entry(product).add(1);
+            tx.expire_at(&cart, deadline);
+            tx.edit(&POPULARITY).entry(product).add(1);
+        }
+        exists
+    })?)
 }
 
 const POPULARITY: Key<PnCounterMap<String>> = Key::new("popularity");
@@ -156,9 +170,21 @@ async fn replace_idle_timeout<T>(
             store.wait_for_room().await?;
             store.expire_at(&key, store.now().checked_add(ttl))?;
         }
-        tokio::task::consume_budget().await;
+        tokio::task::coop::consume_budget().await;
     }
     Ok(store.expire_idle(keys, None)?)
+}
+
+/// Removes the TTLs of `keys`. Call this before a rollback to a release that does not renew them.
+async fn remove_ttls<T>(store: &Store, keys: &Keys<T>) -> Result<(), Error> {
+    store.refreshed(Consistency::All).await?;
+    for key in store.all_keys_of(keys) {
+        store.wait_for_room().await?;
+        store.expire_at(&key?, None)?;
+        tokio::task::coop::consume_budget().await;
+    }
+    store.confirmed_seen(Consistency::All).await?;
+    Ok(())
 }
 
 /// Answers each line of the standard input with one line, until the input ends.
@@ -181,28 +207,43 @@ async fn serve(store: &Store, ttl: Duration) -> Result<(), Error> {
                 Some(batch) => by_owner.apply(batch),
                 None => return Err(Error::other("the store has stopped")),
             },
-            line = lines.recv() => match line.map(|line| answer(store, &by_owner, &line?, ttl)) {
-                Some(Ok(reply)) => println!("{reply}"),
-                Some(Err(error)) => println!("error: {error}"),
-                None => return Ok(()),
-            },
+            line = lines.recv() => {
+                let Some(line) = line else { return Ok(()) };
+                match answer(store, &by_owner, &line?, ttl).await {
+                    Ok(reply) => println!("{reply}"),
+                    Err(error) => println!("error: {error}"),
+                }
+            }
         }
     }
 }
 
-fn answer(store: &Store, by_owner: &ByOwner, line: &str, ttl: Duration) -> Result<String, Error> {
+async fn answer(
+    store: &Store,
+    by_owner: &ByOwner,
+    line: &str,
+    ttl: Duration,
+) -> Result<String, Error> {
     match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["add", cart, owner, product] => {
-            add(store, cart, owner, product, ttl).map(|()| "ok".into())
+        ["new", owner] => {
+            // A web service would pick a random ID, which nobody can guess.
+            let now = store.now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let id = format!("{}-{:x}", store.node(), now.as_nanos());
+            create(store, &id, owner, ttl).map(|()| id)
         }
+        ["add", cart, product] => match add(store, cart, product, ttl)? {
+            true => Ok("ok".to_owned()),
+            false => Err(Error::other("there is no such cart: type `new OWNER`")),
+        },
         ["show", cart] => Ok(store.read(&CARTS.key(cart), |cart| {
             let items = cart.items().iter().map(|(product, n)| (product, n.value()));
             format!("{:?}", items.collect::<Vec<_>>())
         })?),
         ["owner", owner] => Ok(format!("{:?}", by_owner.carts_of(owner))),
         ["top"] => Ok(format!("{:?}", top_ten(store)?)),
+        ["remove-ttls"] => remove_ttls(store, &CARTS).await.map(|()| "ok".to_owned()),
         _ => Err(Error::other(
-            "type `add CART OWNER PRODUCT`, `show CART`, `owner OWNER` or `top`",
+            "type `new OWNER`, `add CART PRODUCT`, `show CART`, `owner OWNER`, `top` or `remove-ttls`",
         )),
     }
 }
@@ -240,8 +281,15 @@ mod tests {
 
     /// Adds an apple as a release without TTLs does.
     fn add_without_ttl(store: &Store, cart: &str) {
-        let add = |cart: &mut CartEdit<'_>| cart.items().entry("apple").add(1);
+        let add = |cart: &mut CartEdit<'_>| {
+            cart.owner().set("ann");
+            cart.items().entry("apple").add(1);
+        };
         store.update(&CARTS.key(cart), add).unwrap();
+    }
+
+    fn add_apple(store: &Store, cart: &str) {
+        assert!(add(store, cart, "apple", TTL).unwrap(), "{cart}");
     }
 
     fn apples(store: &Store, cart: &str) -> i128 {
@@ -272,18 +320,22 @@ mod tests {
         let stores = NODES.map(|node| cluster.store(node));
         let [a, _, c] = &stores;
         let mut followers = stores.each_ref().map(Follower::new);
+        create(a, "1", "ann", TTL).unwrap();
+        create(a, "2", "bob", TTL).unwrap();
         for n in 0..10 {
-            add(a, "1", "ann", "apple", TTL).unwrap();
-            add(a, "2", "bob", &format!("product {n}"), TTL).unwrap();
+            add_apple(a, "1");
+            add(a, "2", &format!("product {n}"), TTL).unwrap();
         }
         cluster.converged().await;
 
         cluster.isolate("c");
-        add(a, "1", "ann", "apple", TTL).unwrap();
+        add_apple(a, "1");
         assert_eq!(followers[0].carts().await, [["cart/1"], ["cart/2"]]);
         sleep(MINUTE).await;
-        add(c, "1", "bob", "apple", TTL).unwrap();
-        add(c, "3", "ann", "product 9", TTL).unwrap();
+        add_apple(c, "1");
+        c.update(&CARTS.key(1), |it| it.owner().set("bob")).unwrap();
+        create(c, "3", "ann", TTL).unwrap();
+        add(c, "3", "product 9", TTL).unwrap();
         cluster.heal();
         cluster.converged().await;
         for (store, follower) in stores.iter().zip(&mut followers) {
@@ -303,13 +355,59 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_node_that_has_missed_a_renewal_does_not_empty_the_cart() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut cluster = start(&folder).await;
+        let [a, c] = ["a", "c"].map(|node| cluster.store(node));
+        let sides = [(&a, "1", "2"), (&c, "2", "1")];
+        for (store, cart, _) in sides {
+            create(store, cart, "ann", TTL).unwrap();
+            add_apple(store, cart);
+        }
+        cluster.converged().await;
+        cluster.isolate("c");
+        sleep(TTL - MINUTE).await;
+        for (store, renewed, _) in sides {
+            add_apple(store, renewed);
+        }
+        sleep(2 * MINUTE).await;
+        for (store, _, missed) in sides {
+            assert!(!add(store, missed, "apple", TTL).unwrap());
+        }
+        cluster.heal();
+        cluster.converged().await;
+        for store in [&a, &c] {
+            assert_eq!(["1", "2"].map(|cart| apples(store, cart)), [2, 2]);
+            assert_eq!(Follower::new(store).carts().await[0], ["cart/1", "cart/2"]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rollback_keeps_a_cart_that_was_about_to_expire() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut cluster = start(&folder).await;
+        create(&cluster.store("a"), "1", "ann", TTL).unwrap();
+        sleep(TTL - MINUTE).await;
+        remove_ttls(&cluster.store("b"), &CARTS).await.unwrap();
+        deploy(&mut cluster, false).await;
+        add_without_ttl(&cluster.store("c"), "1");
+        sleep(2 * MINUTE).await;
+        deploy(&mut cluster, true).await;
+        assert_eq!(apples(&cluster.store("a"), "1"), 1);
+        sleep(TTL).await;
+        assert_eq!(apples(&cluster.store("a"), "1"), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn an_abandoned_cart_expires_through_frequent_deploys() {
         let folder = tempfile::tempdir().unwrap();
         let mut cluster = start(&folder).await;
-        add(&cluster.store("a"), "abandoned", "ann", "apple", TTL).unwrap();
+        create(&cluster.store("a"), "abandoned", "ann", TTL).unwrap();
+        add_apple(&cluster.store("a"), "abandoned");
+        create(&cluster.store("b"), "active", "bob", TTL).unwrap();
         for round in 1..=3 {
             assert_eq!(apples(&cluster.store("a"), "abandoned"), 1, "{round}");
-            add(&cluster.store("b"), "active", "bob", "apple", TTL).unwrap();
+            add_apple(&cluster.store("b"), "active");
             deploy(&mut cluster, true).await;
             sleep(2 * MINUTE).await;
         }
@@ -345,7 +443,7 @@ mod tests {
         sleep(MINUTE).await;
         cluster.heal();
         cluster.converged().await;
-        add(&a, "0", "ann", "apple", TTL).unwrap();
+        add_apple(&a, "0");
         deploy(&mut cluster, true).await;
         assert_eq!(count(cluster.store("c")), OLD_CARTS + 1);
 
@@ -354,7 +452,7 @@ mod tests {
         cluster.store("b").expire_idle(&CARTS, Some(TTL)).unwrap();
         add_without_ttl(&cluster.store("b"), "rolled-back");
         sleep(2 * MINUTE).await;
-        add(&cluster.store("a"), "0", "ann", "apple", TTL).unwrap();
+        add_apple(&cluster.store("a"), "0");
         deploy(&mut cluster, true).await;
         sleep(3 * MINUTE).await;
         let c = cluster.store("c");

@@ -42,15 +42,20 @@ impl Carts {
         for node in &mut nodes {
             expect_line(node, "ready")?;
         }
+        let active = ask(&mut nodes[1], "new bob")?;
+        let abandoned = ask(&mut nodes[0], "new ann")?;
         let abandoned_at = Instant::now();
-        add(&mut nodes[0], "abandoned ann pear")?;
-        await_reply(&mut nodes, "owner ann", r#"["cart/abandoned"]"#)?;
+        add(&mut nodes[0], &abandoned, "pear")?;
+        let show_abandoned = format!("show {abandoned}");
+        let bobs_carts = format!(r#"["cart/{active}"]"#);
+        await_reply(&mut nodes, "owner bob", &bobs_carts)?;
+        await_reply(&mut nodes, "owner ann", &format!(r#"["cart/{abandoned}"]"#))?;
 
         let mut started_at = [abandoned_at; NODES.len()];
         let mut restarts = 0;
         while abandoned_at.elapsed() < TTL + RESTART_INTERVAL {
             let at = restarts % NODES.len();
-            add(&mut nodes[at], "active bob apple")?;
+            add(&mut nodes[at], &active, "apple")?;
             drop(nodes[at].child.stdin.take());
             let status = nodes[at].end()?;
             ensure!(status.success(), "{} stopped with {status}", NODES[at]);
@@ -60,20 +65,24 @@ impl Carts {
             expect_line(&mut nodes[at], "ready")?;
             restarts += 1;
 
-            let cart = ask(&mut nodes[at], "show abandoned")?;
+            let cart = ask(&mut nodes[at], &show_abandoned)?;
             let age = abandoned_at.elapsed();
             println!("{age:.0?}: {} has restarted, and shows {cart}", NODES[at]);
             ensure!(cart != "[]" || age >= TTL, "the cart has expired early");
             sleep(RESTART_INTERVAL);
         }
         for node in &mut nodes {
-            let cart = ask(node, "show abandoned")?;
+            let cart = ask(node, &show_abandoned)?;
             ensure!(cart == "[]", "the abandoned cart still has {cart}");
         }
         let apples = format!(r#"("apple", {restarts})"#);
         await_reply(&mut nodes, "owner ann", "[]")?;
-        await_reply(&mut nodes, "owner bob", r#"["cart/active"]"#)?;
-        await_reply(&mut nodes, "show active", &format!("[{apples}]"))?;
+        await_reply(&mut nodes, "owner bob", &bobs_carts)?;
+        await_reply(
+            &mut nodes,
+            &format!("show {active}"),
+            &format!("[{apples}]"),
+        )?;
         await_reply(&mut nodes, "top", &format!(r#"[{apples}, ("pear", 1)]"#))?;
         println!("passed, with {restarts} restarts");
         Ok(())
@@ -126,8 +135,8 @@ fn expect_line(node: &mut Process, expected: &str) -> Result<()> {
     Ok(())
 }
 
-fn add(node: &mut Process, arguments: &str) -> Result<()> {
-    node.say(&format!("add {arguments}"))?;
+fn add(node: &mut Process, cart: &str, product: &str) -> Result<()> {
+    node.say(&format!("add {cart} {product}"))?;
     expect_line(node, "ok")
 }
 
