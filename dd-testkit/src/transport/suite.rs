@@ -3,12 +3,11 @@
 //! The suite creates transports with a [`TransportFactory`] and exercises them as a replica's
 //! driver would, including failure cases. It works with any runtime: the checks are futures, and
 //! the factory provides the timer. Each function checks one clause of the contract and returns the
-//! first [`Violation`]. [`check_all`] runs them all.
+//! first [`Violation`]. [`check_all`] runs all except [`silent_peer`], which you must call too.
 //!
-//! The suite targets transports that neither lose nor reorder frames while connected, which is the
-//! contract's fast path. The contract also allows weaker transports. These pass only [`sizes`],
-//! [`not_connected`], [`addresses`], [`both_dial`] and [`after_close`], and need their own tests
-//! for the rest.
+//! The contract asks for ordered, reliable delivery within a connection. A transport that loses or
+//! reorders frames passes only [`sizes`], [`not_connected`], [`addresses`], [`both_dial`] and
+//! [`after_close`], and only replicates small values.
 //!
 //! ```
 //! use std::time::Duration;
@@ -42,6 +41,7 @@ mod endings;
 mod flow;
 mod frames;
 mod pair;
+mod silence;
 
 use std::fmt;
 use std::future::Future;
@@ -53,6 +53,7 @@ pub use connections::{addresses, both_dial, not_connected, reconnects};
 pub use endings::{after_close, clean_close, drop_ends};
 pub use flow::back_pressure;
 pub use frames::{in_order, sizes, stats};
+pub use silence::silent_peer;
 
 /// Creates the transports under test.
 pub trait TransportFactory {
@@ -128,6 +129,8 @@ pub enum Clause {
     Addresses,
     /// Statistics count accepted and delivered frames, but not rejected ones.
     Stats,
+    /// A peer from which nothing arrives is reported as `Disconnected`.
+    SilentPeer,
 }
 
 impl fmt::Display for Clause {
@@ -150,6 +153,7 @@ impl fmt::Display for Clause {
                 "a malformed address is an error, and a new address replaces the previous one"
             }
             Self::Stats => "accepted and delivered frames are counted",
+            Self::SilentPeer => "a silent peer is reported as Disconnected",
         })
     }
 }
@@ -174,7 +178,7 @@ impl Violation {
     }
 }
 
-/// Checks every clause, starting with the simplest.
+/// Checks every clause except [`silent_peer`], starting with the simplest.
 ///
 /// # Errors
 ///

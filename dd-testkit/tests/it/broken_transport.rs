@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, TransportStats};
+use dd_gossip::{
+    AddressError, MAX_FRAME, NodeId, SendError, Transport, TransportEvent, TransportStats,
+};
 
 /// The violation to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +16,8 @@ pub(crate) enum Fault {
     RepeatsAFrame,
     Reorders,
     DamagesAByte,
+    LosesLargeFrames,
+    RejectsLargeFrames,
     AcceptsOversize,
     AcceptsEmpty,
     AcceptsWithoutConnection,
@@ -127,6 +131,11 @@ impl<T: Transport> Transport for Broken<T> {
         self.sent += 1;
         if self.fault == Fault::LosesAFrame && self.sent == HIT {
             return Ok(());
+        }
+        match (self.fault, frame.len()) {
+            (Fault::LosesLargeFrames, MAX_FRAME) => return Ok(()),
+            (Fault::RejectsLargeFrames, MAX_FRAME) => return Err(SendError::NotConnected),
+            _ => {}
         }
         let result = self.inner_mut().send(peer, frame);
         self.refused += u64::from(result.is_err());

@@ -93,6 +93,29 @@ async fn each_broken_transport_is_caught_by_its_clause() {
     }
 }
 
+#[tokio::test]
+async fn violations_name_the_size_of_the_frame() {
+    for fault in [Fault::LosesLargeFrames, Fault::RejectsLargeFrames] {
+        let violation = check(fault).await.unwrap_err();
+        assert!(violation.what.contains("65536 bytes"), "{violation}");
+    }
+}
+
+#[tokio::test]
+async fn a_transport_that_never_reports_silence_is_caught() {
+    let network = MemoryNetwork::new();
+    let fault = Fault::None;
+    let mut factory = InMemory { network, fault };
+    // The in-memory transport has no heartbeats, and only learns of a cut from its network.
+    let violation = transport_suite::silent_peer(&mut factory, |_| ()).await;
+    assert_eq!(violation.unwrap_err().clause, Clause::SilentPeer);
+    let cut = |it: &mut InMemory| it.network.cut(&id("a"), &id("b"));
+    assert_eq!(
+        transport_suite::silent_peer(&mut factory, cut).await,
+        Ok(())
+    );
+}
+
 fn id(name: &str) -> NodeId {
     name.parse().unwrap()
 }

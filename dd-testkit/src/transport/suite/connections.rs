@@ -114,8 +114,12 @@ pub async fn reconnects<F: TransportFactory>(factory: &mut F) -> Result<(), Viol
     let mut pair = Pair::connected(factory).await?;
     for side in [Side::Left, Side::Right] {
         let previous = &b"of the former connection"[..];
-        accept(Clause::Reconnects, pair.left.send(previous))?;
-        accept(Clause::Reconnects, pair.right.send(previous))?;
+        accept(Clause::Reconnects, previous.len(), pair.left.send(previous))?;
+        accept(
+            Clause::Reconnects,
+            previous.len(),
+            pair.right.send(previous),
+        )?;
         let end = pair.end(side);
         let peer = match side {
             Side::Left => node("b")?,

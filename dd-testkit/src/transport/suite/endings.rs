@@ -27,7 +27,7 @@ pub async fn clean_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
         match pair.left.send(numbered(sent, LENGTH)) {
             Ok(()) => sent += 1,
             Err(SendError::Full) => break,
-            Err(error) => accept(clause, Err(error))?,
+            Err(error) => accept(clause, LENGTH, Err(error))?,
         }
     }
     let Pair {
@@ -48,7 +48,8 @@ pub async fn clean_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
             Some(Some(event)) => match event? {
                 TransportEvent::Frame { frame, .. } => {
                     if number_of(&frame, LENGTH) != Some(received) {
-                        let what = format!("expected frame {received}, got a different frame");
+                        let what =
+                            format!("expected frame {received} of {LENGTH} bytes, got another");
                         return Err(Violation::new(clause, what));
                     }
                     received += 1;
@@ -58,16 +59,17 @@ pub async fn clean_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
             },
             None => {
                 let what = format!(
-                    "{received} of {sent} frames arrived; close completed: {closed}; peer \
-                     notified: {ended}"
+                    "{received} of {sent} frames of {LENGTH} bytes arrived; close completed: \
+                     {closed}; peer notified: {ended}"
                 );
                 return Err(Violation::new(clause, what));
             }
         }
     }
     if received != sent {
-        let what =
-            format!("{sent} frames were accepted, but {received} arrived before the disconnect");
+        let what = format!(
+            "{sent} frames of {LENGTH} bytes were accepted, but {received} arrived before the disconnect"
+        );
         return Err(Violation::new(clause, what));
     }
     Ok(())
@@ -86,7 +88,7 @@ pub async fn after_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
     for number in 0..10 {
         match pair.right.send(numbered(number, LENGTH)) {
             Err(SendError::Full) => break,
-            other => accept(clause, other)?,
+            other => accept(clause, LENGTH, other)?,
         }
     }
     let address = pair.right.address.clone();
@@ -150,5 +152,5 @@ pub async fn drop_ends<F: TransportFactory>(factory: &mut F) -> Result<(), Viola
     pair.left.dial(&address)?;
     pair.await_connected(factory, Clause::Reconnects).await?;
     pair.round_trip(factory, Clause::Reconnects).await?;
-    accept(clause, pair.end(Side::Left).send(&b"x"[..]))
+    accept(clause, 1, pair.end(Side::Left).send(&b"x"[..]))
 }

@@ -62,7 +62,7 @@ fn send_or_wait<T: dd_gossip::Transport>(
         Ok(()) => Ok(1),
         Err(SendError::Full) => Ok(0),
         Err(error) => {
-            let what = format!("frame {number} was rejected: {error}");
+            let what = format!("frame {number} of {LENGTH} bytes was rejected: {error}");
             Err(Violation::new(CLAUSE, what))
         }
     }
@@ -100,7 +100,7 @@ async fn read<F: TransportFactory>(
         match pair.either(factory).await? {
             Some((Side::Right, TransportEvent::Frame { frame, .. })) => {
                 if number_of(&frame, LENGTH) != Some(received) {
-                    let what = format!("expected frame {received}, got a different frame");
+                    let what = format!("expected frame {received} of {LENGTH} bytes, got another");
                     return Err(Violation::new(CLAUSE, what));
                 }
                 received += 1;
@@ -112,7 +112,9 @@ async fn read<F: TransportFactory>(
                 return Err(Violation::new(CLAUSE, what));
             }
             None => {
-                let what = format!("{sent} frames were accepted, but {received} arrived");
+                let what = format!(
+                    "{sent} frames of {LENGTH} bytes were accepted, but {received} arrived"
+                );
                 return Err(Violation::new(CLAUSE, what));
             }
         }

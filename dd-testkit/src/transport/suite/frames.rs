@@ -24,7 +24,7 @@ pub async fn in_order<F: TransportFactory>(factory: &mut F) -> Result<(), Violat
                 match pair.end(from).send(numbered(sent, LENGTH)) {
                     Ok(()) => sent += 1,
                     Err(SendError::Full) => {}
-                    Err(error) => accept(Clause::FramesArrive, Err(error))?,
+                    Err(error) => accept(Clause::FramesArrive, LENGTH, Err(error))?,
                 }
             }
             match pair.either(factory).await? {
@@ -32,7 +32,10 @@ pub async fn in_order<F: TransportFactory>(factory: &mut F) -> Result<(), Violat
                     received.push(number_of(&frame, LENGTH).ok_or_else(|| {
                         Violation::new(
                             Clause::FramesWhole,
-                            "a frame does not match any that was sent",
+                            format!(
+                                "a frame of {} bytes matches none that was sent",
+                                frame.len()
+                            ),
                         )
                     })?);
                 }
@@ -60,15 +63,16 @@ fn check_sequence(received: Vec<u32>) -> Result<(), Violation> {
     if sorted.len() < received.len() {
         return Err(Violation::new(
             Clause::FramesInOrder,
-            "a frame arrived twice",
+            format!("a frame of {LENGTH} bytes arrived twice"),
         ));
     }
     if let Some(lost) = (0..FRAMES).find(|number| sorted.binary_search(number).is_err()) {
-        let what = format!("frame {lost} of {FRAMES} did not arrive");
+        let what = format!("frame {lost} of {FRAMES}, with {LENGTH} bytes, did not arrive");
         return Err(Violation::new(Clause::FramesArrive, what));
     }
     let at = received.iter().zip(0..).find(|(got, at)| **got != *at);
-    let what = at.map(|(got, at)| format!("frame {got} arrived instead of frame {at}"));
+    let what =
+        at.map(|(got, at)| format!("frame {got} of {LENGTH} bytes arrived before frame {at}"));
     Err(Violation::new(
         Clause::FramesInOrder,
         what.unwrap_or_default(),
@@ -92,8 +96,10 @@ pub async fn sizes<F: TransportFactory>(factory: &mut F) -> Result<(), Violation
     }
     for length in [1, MAX_FRAME] {
         let frame = vec![length as u8 | 1; length];
-        accept(Clause::FrameSizes, pair.left.send(frame.clone()))?;
-        let arrived = pair.frame(factory, Side::Right, Clause::FrameSizes).await?;
+        accept(Clause::FrameSizes, length, pair.left.send(frame.clone()))?;
+        let arrived = pair
+            .frame(factory, Side::Right, Clause::FrameSizes, length)
+            .await?;
         if arrived != frame {
             let what = format!("a frame of {length} bytes arrived corrupted");
             return Err(Violation::new(Clause::FramesWhole, what));
@@ -114,10 +120,15 @@ pub async fn stats<F: TransportFactory>(factory: &mut F) -> Result<(), Violation
     let mut pair = Pair::connected(factory).await?;
     let stranger = super::pair::node("c")?;
     for number in 0..10 {
-        accept(Clause::Stats, pair.left.send(numbered(number, LENGTH)))?;
+        accept(
+            Clause::Stats,
+            LENGTH,
+            pair.left.send(numbered(number, LENGTH)),
+        )?;
         let _ = pair.left.send(Vec::new());
         let _ = pair.left.transport.send(&stranger, vec![1].into());
-        pair.frame(factory, Side::Right, Clause::Stats).await?;
+        pair.frame(factory, Side::Right, Clause::Stats, LENGTH)
+            .await?;
     }
     let (left, right) = (pair.left.transport.stats(), pair.right.transport.stats());
     let counts = [

@@ -12,6 +12,8 @@ use dd_gossip::{NodeId, SendError, Transport, TransportEvent};
 
 use super::{Clause, TransportFactory, Violation};
 
+const MARKER: &[u8] = b"marker";
+
 /// Selects one transport of the pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
@@ -255,19 +257,21 @@ impl<T: Transport> Pair<T> {
         within(factory, event).await.transpose()
     }
 
-    /// Waits for a frame on `side`. Any other event violates `clause`.
+    /// Waits for a frame of `length` bytes on `side`. Any other event violates `clause`.
     pub(super) async fn frame<F>(
         &mut self,
         factory: &F,
         side: Side,
         clause: Clause,
+        length: usize,
     ) -> Result<Bytes, Violation>
     where
         F: TransportFactory<Transport = T>,
     {
-        match self.event(factory, side, clause, "frame").await? {
+        let awaited = format!("a frame of {length} bytes");
+        match self.event(factory, side, clause, &awaited).await? {
             TransportEvent::Frame { frame, .. } => Ok(frame),
-            other => Err(unexpected(clause, &other, "a frame")),
+            other => Err(unexpected(clause, &other, &awaited)),
         }
     }
 
@@ -282,9 +286,9 @@ impl<T: Transport> Pair<T> {
         F: TransportFactory<Transport = T>,
     {
         for (from, to) in [(Side::Left, Side::Right), (Side::Right, Side::Left)] {
-            accept(clause, self.end(from).send(&b"marker"[..]))?;
-            let frame = self.frame(factory, to, clause).await?;
-            if frame != b"marker"[..] {
+            accept(clause, MARKER.len(), self.end(from).send(MARKER))?;
+            let frame = self.frame(factory, to, clause, MARKER.len()).await?;
+            if frame != MARKER {
                 let what = format!("an unexpected frame of {} bytes", frame.len());
                 return Err(Violation::new(clause, what));
             }
@@ -293,9 +297,16 @@ impl<T: Transport> Pair<T> {
     }
 }
 
-/// Turns a send error into a violation of `clause`.
-pub(super) fn accept(clause: Clause, sent: Result<(), SendError>) -> Result<(), Violation> {
-    sent.map_err(|error| Violation::new(clause, format!("a frame was rejected: {error}")))
+/// Turns the error from sending a frame of `length` bytes into a violation of `clause`.
+pub(super) fn accept(
+    clause: Clause,
+    length: usize,
+    sent: Result<(), SendError>,
+) -> Result<(), Violation> {
+    sent.map_err(|error| {
+        let what = format!("a frame of {length} bytes was rejected: {error}");
+        Violation::new(clause, what)
+    })
 }
 
 pub(super) fn unexpected(clause: Clause, event: &TransportEvent, awaited: &str) -> Violation {
