@@ -32,6 +32,9 @@ pub use faulty_disk::{DiskFaults, FaultyDisk};
 pub use rng::Rng;
 pub use test_cluster::{TestCluster, TestClusterBuilder};
 pub use transport::free_address::free_address;
+// Only for this workspace's tests and measurements of packet links.
+#[doc(hidden)]
+pub use transport::hub::{Hub, HubFaults};
 pub use transport::memory::{MemoryNetwork, MemoryTransport};
 pub use transport::relay::Relay;
 // Only for the fault test. Applications use it through `TestCluster::realistic`.

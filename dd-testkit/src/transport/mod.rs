@@ -2,6 +2,7 @@
 //! the conformance suite.
 
 pub(crate) mod free_address;
+pub(crate) mod hub;
 pub(crate) mod memory;
 pub(crate) mod relay;
 pub(crate) mod simulated;

@@ -11,6 +11,7 @@ mod dates;
 mod enrolment;
 mod flow;
 mod hostile;
+mod links;
 mod node;
 mod pairs;
 mod redials;

@@ -1,0 +1,113 @@
+//! An in-memory message broker with loss, jitter and limited bandwidth, for packet links.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::time::{Instant, sleep_until};
+
+use crate::Rng;
+
+/// The other node's address, and the payload.
+type Packet = (String, Bytes);
+
+/// What a [`Hub`] does to packets. The default delivers all of them at once.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HubFaults {
+    /// The share of packets that are lost.
+    pub loss_percent: usize,
+    /// The share of packets that arrive twice.
+    pub duplicate_percent: usize,
+    /// The delay in each direction.
+    pub latency: Duration,
+    /// The maximum of a further, random delay, which reorders packets.
+    pub jitter: Duration,
+    /// The bandwidth of each sender. Its packets queue without limit, as in a broker.
+    pub bytes_per_sec: Option<u64>,
+    /// Larger packets are lost.
+    pub max_packet: Option<usize>,
+}
+
+/// Forwards packets between the channels of `PacketLink`s. Clones refer to the same hub.
+#[derive(Clone, Debug)]
+pub struct Hub(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    faults: HubFaults,
+    rng: Rng,
+    inboxes: BTreeMap<String, Sender<Packet>>,
+    bytes: u64,
+}
+
+impl Hub {
+    /// Creates a hub without links.
+    pub fn new(faults: HubFaults) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            faults,
+            rng: Rng::new(1),
+            inboxes: BTreeMap::new(),
+            bytes: 0,
+        })))
+    }
+
+    /// Applies `faults` to the packets that are sent from now on.
+    pub fn set_faults(&self, faults: HubFaults) {
+        self.0.lock().faults = faults;
+    }
+
+    /// Returns the total size of the packets that were sent.
+    pub fn bytes(&self) -> u64 {
+        self.0.lock().bytes
+    }
+
+    /// Starts to carry the packets of the link at `address`, in place of any earlier one.
+    pub fn attach(&self, address: &str, mut outgoing: Receiver<Packet>, incoming: Sender<Packet>) {
+        self.0.lock().inboxes.insert(address.to_owned(), incoming);
+        let (hub, from) = (self.clone(), address.to_owned());
+        tokio::spawn(async move {
+            let mut busy_until = Instant::now();
+            while let Some((to, packet)) = outgoing.recv().await {
+                let arrivals = hub.0.lock().arrivals(packet.len(), &mut busy_until);
+                for at in arrivals {
+                    let (hub, from, to) = (hub.clone(), from.clone(), to.clone());
+                    let packet = packet.clone();
+                    tokio::spawn(async move {
+                        sleep_until(at).await;
+                        hub.deliver(from, &to, packet).await;
+                    });
+                }
+            }
+        });
+    }
+
+    /// Passes `packet` to the link at `to`, if there is one, as if it came from `from`.
+    pub async fn deliver(&self, from: String, to: &str, packet: Bytes) {
+        let inbox = self.0.lock().inboxes.get(to).cloned();
+        if let Some(inbox) = inbox {
+            // This only fails if the link has been dropped.
+            let _ = inbox.send((from, packet)).await;
+        }
+    }
+}
+
+impl State {
+    /// Returns when the copies of a packet arrive, whose sender's line is `busy_until` some time.
+    fn arrivals(&mut self, length: usize, busy_until: &mut Instant) -> Vec<Instant> {
+        let faults = self.faults;
+        self.bytes += length as u64;
+        let seconds = faults.bytes_per_sec.map(|rate| length as f64 / rate as f64);
+        *busy_until = Instant::now().max(*busy_until);
+        *busy_until += Duration::from_secs_f64(seconds.unwrap_or(0.0));
+        if self.rng.chance(faults.loss_percent) || faults.max_packet.is_some_and(|max| length > max)
+        {
+            return Vec::new();
+        }
+        let copies = 1 + usize::from(self.rng.chance(faults.duplicate_percent));
+        let mut delay = || faults.latency + faults.jitter * self.rng.range(0, 100) as u32 / 100;
+        (0..copies).map(|_| *busy_until + delay()).collect()
+    }
+}
