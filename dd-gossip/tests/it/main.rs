@@ -19,6 +19,7 @@ mod eviction;
 mod expiry;
 mod failing_disk;
 mod former_names;
+mod frame_loss;
 mod golden;
 mod hostile;
 mod idle_timers;

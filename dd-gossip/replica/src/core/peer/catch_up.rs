@@ -1,7 +1,7 @@
 //! The state of fetching missing events from a peer.
 
 use crdt_core::Context;
-use dd_gossip_sync::IncomingSync;
+use dd_gossip_sync::{FrameLoss, IncomingSync};
 use dd_gossip_types::Time;
 
 use crate::core::peer::push_stream::PushStream;
@@ -27,9 +27,10 @@ pub(crate) struct CatchUp {
     /// Whether we discarded a reconciliation from the peer for lack of memory, and still lack its
     /// events.
     pub(crate) does_not_fit: bool,
-    /// When to request that reconciliation again.
+    /// When to request events again, after such a reconciliation or repeated frame loss.
     pub(crate) retry_at: Option<Time>,
     pub(crate) incoming: IncomingSync,
+    pub(crate) loss: FrameLoss,
     pub(crate) pushes: PushStream,
     /// Number of events received in syncs and reconciliations, including duplicates.
     pub(crate) brought: u64,
