@@ -32,7 +32,8 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
         if connected < needed {
             let why = format!(
                 "this node is connected to {connected} other members, and {needed} are required: \
-                 check that they run, and that UDP is allowed between the nodes"
+                 check that they run, and that {}",
+                store.by_bytes().network_requirement()
             );
             return Ok(Reply::line(StatusCode::SERVICE_UNAVAILABLE, &why));
         }

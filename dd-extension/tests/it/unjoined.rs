@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use dd_extension::transport::{Swim, SwimTiming};
 use dd_extension::types::PnCounter;
-use dd_extension::{BarrierError, Cluster, Consistency, Durability, Key, StoreConfig};
+use dd_extension::{BarrierError, Cluster, Consistency, Durability, Key, Readiness, StoreConfig};
 use dd_testkit::MemoryNetwork;
 use tokio::time::sleep;
 
 use crate::members::{swim, three};
-use crate::node::{Node, cluster_id, id, soon, until};
+use crate::node::{Node, cluster_id, id, problems_of, soon, until};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 const MAJORITY: Consistency = Consistency::majority();
@@ -47,6 +47,10 @@ async fn a_joining_node_is_ready_only_with_the_data_of_the_cluster() {
     sleep(Duration::from_secs(30)).await;
     for node in [&b, &c] {
         assert!(!node.store.is_ready() && !votes(node));
+        assert_eq!(node.store.readiness(), Readiness::WaitingForMembers);
+        let problem = &problems_of(&node.store, "not_joined")[0];
+        assert!(problem.remedy.contains("Swim::of_nodes"), "{problem}");
+        assert_eq!(problems_of(&node.store, "catching_up"), []);
         assert_no_majority(node).await;
         node.store.confirmed(Consistency::Local).await.unwrap();
     }
@@ -54,6 +58,7 @@ async fn a_joining_node_is_ready_only_with_the_data_of_the_cluster() {
     network.heal(&id("a"), &id("b"));
     network.heal(&id("a"), &id("c"));
     soon(b.store.ready()).await.unwrap();
+    assert_eq!(problems_of(&b.store, "not_joined"), []);
     assert_eq!(b.store.read(&HITS, |hits| hits.value()), Ok(12));
     until(|| c.store.is_ready() && votes(&b) && votes(&c)).await;
     soon(b.store.confirmed(MAJORITY)).await.unwrap();

@@ -11,6 +11,7 @@ use crdt_core::Name;
 use dd_gossip::{Damage, NodeId, TransportStats};
 use parking_lot::Mutex;
 
+use crate::cluster::transport_health::TransportHealth;
 use crate::state::histogram::Histogram;
 use crate::state::mismatches::Mismatches;
 use crate::state::reporters::Reporter;
@@ -19,6 +20,7 @@ use crate::state::reporters::Reporter;
 #[derive(Debug, Default)]
 pub(crate) struct Diagnostics {
     pub(crate) transport_stats: Mutex<TransportStats>,
+    pub(crate) transport_health: Mutex<TransportHealth>,
     pub(crate) round_trips: Mutex<BTreeMap<NodeId, Duration>>,
     /// The most recent refused connections and frames, as `((peer, reason), time)`.
     pub(crate) refusals: Mutex<VecDeque<((String, String), SystemTime)>>,

@@ -52,6 +52,13 @@ impl ByteStore {
         self.0.inner.membership.connected.load(Ordering::Relaxed)
     }
 
+    /// Returns what nodes need to reach each other, as a clause. This has no stable API.
+    #[doc(hidden)]
+    pub fn network_requirement(&self) -> &'static str {
+        let health = self.0.inner.diagnostics.transport_health.lock();
+        health.medium.requirement()
+    }
+
     /// Returns since when no other node has been up. This takes no replica lock, and has no stable
     /// API.
     #[doc(hidden)]

@@ -15,6 +15,7 @@ mod roles;
 mod secret_files;
 mod settings;
 mod stocks;
+mod transport;
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -51,6 +52,7 @@ impl StoreStatus {
         diagnosis.check_foreign_data();
         diagnosis.check_stocks();
         diagnosis.check_closed_budgets();
+        diagnosis.check_transport();
         diagnosis.check_members();
         diagnosis.check_votes();
         diagnosis.check_departures();

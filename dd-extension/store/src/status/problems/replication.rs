@@ -50,6 +50,12 @@ impl Diagnosis<'_> {
             let text = "this node is not ready, because the other members refuse it".to_owned();
             let remedy = "Fix the cause of the refusals. The node then catches up by itself";
             self.report(ProblemKind::Refused, text, remedy);
+        } else if !status.replica.joined {
+            let text = "this node has not joined a cluster, so it is not ready".to_owned();
+            let remedy = "It waits for a member of the cluster. Check that its seeds are running. \
+                After a restart of all nodes there is no member, so they must form the cluster \
+                again: start each with `Swim::of_nodes` and seeds";
+            self.report(ProblemKind::NotJoined, text, remedy);
         } else if !status.replica.caught_up {
             let text = "this node has not caught up with the others yet".to_owned();
             self.report(ProblemKind::CatchingUp, text, "Wait: no action is needed");

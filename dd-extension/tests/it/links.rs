@@ -1,0 +1,207 @@
+//! Clusters over a packet link, on an in-memory hub.
+
+use std::path::Path;
+use std::time::Duration;
+
+use dd_extension::transport::PacketLink;
+use dd_extension::types::{LwwRegister, PnCounter};
+use dd_extension::{Cluster, ClusterConfig, Consistency, Identity, JoinError, Key, StoreConfig};
+use dd_testkit::{Hub, HubFaults, free_address};
+use futures::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use crate::node::{Node, cluster_id, id, problems_of, soon, until};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+const TEXT: Key<LwwRegister<String>> = Key::new("text");
+const STARTS: Key<PnCounter> = Key::new("starts");
+
+fn config(name: &str) -> ClusterConfig {
+    let identity = Identity::dev(&cluster_id(), &id(name), "secret").unwrap();
+    let config = ClusterConfig::new(([127, 0, 0, 1], 0).into());
+    config
+        .identity(identity.allow_dev_beyond_loopback())
+        .nodes(3)
+}
+
+fn over(hub: &Hub, name: &str, host: &str) -> ClusterConfig {
+    let address = format!("{name}@{host}");
+    let (link, outgoing, incoming) = PacketLink::new(&address);
+    hub.attach(&address, outgoing, incoming);
+    let seeds = NAMES.iter().map(|name| format!("{name}@host"));
+    seeds.fold(config(name).over(link), ClusterConfig::seed)
+}
+
+async fn start_all(config: impl Fn(&str) -> ClusterConfig) -> Vec<Node> {
+    let start = |name| {
+        let joining = Cluster::join_or_bootstrap(config(name));
+        async {
+            let node = Node::start(joining.await.unwrap(), StoreConfig::default()).await;
+            node.store.ready().await.unwrap();
+            node
+        }
+    };
+    soon(join_all(NAMES.map(start))).await
+}
+
+async fn start_with(faults: HubFaults) -> (Hub, Vec<Node>) {
+    let hub = Hub::new(faults);
+    let nodes = start_all(|name| over(&hub, name, "host")).await;
+    (hub, nodes)
+}
+
+/// Writes a value of `bytes` bytes on the first node, and waits until all nodes have it.
+async fn replicate(nodes: &[Node], bytes: usize) {
+    let text = "x".repeat(bytes);
+    nodes[0].store.update(&TEXT, |it| it.set(&text)).unwrap();
+    for node in nodes {
+        let key = TEXT;
+        let arrived = node
+            .store
+            .wait_for(&key, |it| it.get().unwrap().as_ref() == Some(&text));
+        timeout(Duration::from_secs(600), arrived)
+            .await
+            .unwrap()
+            .unwrap();
+    }
+}
+
+/// Counts a start on one node, checks the count on all, and stops them.
+async fn count_start(nodes: Vec<Node>, expected: i128) {
+    nodes[0].store.update(&STARTS, |it| it.add(1)).unwrap();
+    soon(nodes[0].store.confirmed(Consistency::All))
+        .await
+        .unwrap();
+    for node in &nodes {
+        assert_eq!(node.store.read(&STARTS, |it| it.value()), Ok(expected));
+    }
+    for stopped in join_all(nodes.iter().map(|node| node.dd.stop())).await {
+        stopped.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_arrives_despite_loss_duplicates_and_reordering() {
+    let (hub, nodes) = start_with(HubFaults {
+        loss_percent: 3,
+        duplicate_percent: 3,
+        jitter: Duration::from_millis(10),
+        ..HubFaults::default()
+    })
+    .await;
+    replicate(&nodes, 300_000).await;
+    assert!(hub.bytes() < 1_500_000, "{} bytes", hub.bytes());
+    assert_eq!(nodes[0].cluster.local_addr(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_over_a_slow_link_makes_no_member_suspect() {
+    let (_hub, nodes) = start_with(HubFaults {
+        bytes_per_sec: Some(25_000),
+        latency: Duration::from_millis(25),
+        ..HubFaults::default()
+    })
+    .await;
+    let events = || {
+        let of = |node: &Node| node.store.status().unwrap().member_events;
+        format!("{:?}", nodes.iter().map(of).collect::<Vec<_>>())
+    };
+    sleep(Duration::from_secs(2)).await;
+    let before = events();
+    replicate(&nodes, 300_000).await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(events(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_restarts_on_its_link() {
+    let (_hub, mut nodes) = start_with(HubFaults::default()).await;
+    let b = &mut nodes[1];
+    b.dd.stop().await.unwrap();
+    b.store =
+        b.dd.start(&b.cluster, StoreConfig::default())
+            .await
+            .unwrap();
+    replicate(&nodes, 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_names_a_pump_that_has_ended() {
+    let (hub, nodes) = start_with(HubFaults::default()).await;
+    // This drops the hub's end of the incoming channel of `a`.
+    let (_link, outgoing, incoming) = PacketLink::new("a@host");
+    hub.attach("a@host", outgoing, incoming);
+    let faults = |node: &Node| problems_of(&node.store, "transport_fault");
+    until(|| !faults(&nodes[0]).is_empty()).await;
+    assert!(faults(&nodes[0])[0].text.contains("pump has ended"));
+    assert_eq!(faults(&nodes[1]), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn settings_that_do_not_suit_a_link_are_refused() {
+    let hub = Hub::new(HubFaults::default());
+    let start = |config| async { Cluster::join(config).await.unwrap_err().to_string() };
+    let error = start(over(&hub, "a", "host").advertise("127.0.0.1:1")).await;
+    assert!(error.contains("advertise"), "{error}");
+    let error = start(over(&hub, "a", "host").seed("b c")).await;
+    assert!(error.contains("without spaces"), "{error}");
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn four_megabytes_arrive_with_little_overhead_at_one_percent_loss() {
+        let (hub, nodes) = start_with(HubFaults {
+            loss_percent: 1,
+            latency: Duration::from_millis(1),
+            ..HubFaults::default()
+        })
+        .await;
+        replicate(&nodes, 4_000_000).await;
+        assert!(hub.bytes() < 13_000_000, "{} bytes", hub.bytes());
+    }
+
+    #[tokio::test]
+    async fn a_cluster_restarts_and_moves_between_udp_and_a_link() {
+        let directory = tempfile::tempdir().unwrap();
+        let hub = Hub::new(HubFaults::default());
+        for (starts, has_link) in (1..).zip([false, true, true, false]) {
+            let sockets = NAMES.map(|_| free_address().unwrap());
+            let config = |name: &str| {
+                let own = sockets[NAMES.iter().position(|it| *it == name).unwrap()];
+                let seeds = sockets.iter().map(ToString::to_string);
+                let config = match has_link {
+                    true => over(&hub, name, "host"),
+                    false => seeds.fold(
+                        config(name).transport(|it| it.listen = own),
+                        ClusterConfig::seed,
+                    ),
+                };
+                config.data(directory.path().join(name))
+            };
+            count_start(start_all(config).await, starts).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_clone_at_another_address_is_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let (hub, path) = (Hub::new(HubFaults::default()), directory.path());
+        let config = |name: &str| over(&hub, name, "host").data(path.join(name));
+        count_start(start_all(config).await, 1).await;
+        copy_files(&path.join("a"), &path.join("clone"));
+        let _nodes = start_all(config).await;
+        let clone = over(&hub, "a", "clone").data(path.join("clone"));
+        let error = Cluster::join_or_bootstrap(clone).await.unwrap_err();
+        assert!(matches!(error, JoinError::Copied { .. }), "{error}");
+    }
+
+    fn copy_files(from: &Path, to: &Path) {
+        std::fs::create_dir(to).unwrap();
+        for entry in std::fs::read_dir(from).unwrap() {
+            let entry = entry.unwrap();
+            std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        }
+    }
+}
