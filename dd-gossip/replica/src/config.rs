@@ -42,7 +42,8 @@ pub struct Config {
     pub seed: u64,
     /// The other cluster members known at startup. Use
     /// [`Replica::set_members`](crate::Replica::set_members) to update them later. Tombstones are
-    /// kept until all members have received them.
+    /// kept until all members have received them. Every replica that writes must be on the list of
+    /// every other, or it loses the writes that it makes while it is disconnected.
     pub peers: Vec<NodeId>,
     /// Whether this process bootstraps a new cluster.
     ///

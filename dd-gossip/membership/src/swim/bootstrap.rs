@@ -69,6 +69,8 @@ impl Swim {
     /// A member is exempt from replacement if this node saw it up while more than `nodes`
     /// members were up for three times [`suspect`](SwimTiming::suspect). The exemption lasts until
     /// the cluster is back to `nodes` members. For a disposable member, it only delays the removal.
+    ///
+    /// If `nodes` is too low, two groups can each be a majority of it and form separate clusters.
     #[must_use]
     pub fn of_nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);

@@ -1,0 +1,92 @@
+//! Checks the features that depend on the driver.
+
+use super::*;
+
+fn all_count(key: &'static str, expected: i128) -> impl Fn(&[Node]) -> bool {
+    move |nodes| nodes.iter().all(|node| count(node, key) == expected)
+}
+
+/// Returns true if `key` still takes memory on `node`, whether or not it has expired.
+fn stores(node: &Node, key: &str) -> bool {
+    node.replica.view::<PnCounter>(key.as_bytes()).value() != 0
+}
+
+async fn start_ready(directory: &Path) -> Result<Vec<Node>> {
+    let mut nodes = start_all(directory)?;
+    run_until(&mut nodes, |it| it.iter().all(|node| node.replica.votes())).await?;
+    Ok(nodes)
+}
+
+#[test]
+fn example_runs() -> Result<()> {
+    main()
+}
+
+#[tokio::test]
+async fn an_expired_key_is_hidden_at_once_and_deleted_everywhere() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut nodes = start_ready(directory.path()).await?;
+    nodes[0].update::<PnCounter>("offer", |offer| offer.add(1))?;
+    run_until(&mut nodes, all_count("offer", 1)).await?;
+    let (now, deadline) = (nodes[0].now(), Some(wall() + 50));
+    assert!(
+        nodes[0]
+            .replica
+            .expire_at(now, wall(), b"offer", deadline)?
+    );
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert!(count(&nodes[0], "offer") == 0 && stores(&nodes[0], "offer"));
+    run_until(&mut nodes, |it| {
+        !it.iter().any(|node| stores(node, "offer"))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn the_owned_keys_of_a_crashed_node_are_deleted() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut nodes = start_ready(directory.path()).await?;
+    for (node, name) in nodes.iter_mut().zip(NAMES) {
+        node.replica.own(node.now(), b"online/")?;
+        node.update::<PnCounter>(&format!("online/{name}/users"), |users| users.add(1))?;
+    }
+    run_until(&mut nodes, all_count("online/c/users", 1)).await?;
+    nodes.pop();
+    run_until(&mut nodes, all_count("online/c/users", 0)).await?;
+    assert!(all_count("online/b/users", 1)(&nodes));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_early_majority_write_waits_for_a_real_majority() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut nodes = start_all(directory.path())?;
+    nodes[0].update::<PnCounter>("visits", |visits| visits.add(1))?;
+    let alone = timeout(Duration::from_millis(200), confirm(&mut nodes[..1])).await;
+    assert!(
+        alone.is_err(),
+        "a node that knows no members confirmed alone"
+    );
+    confirm(&mut nodes).await?;
+    assert!(nodes[1..].iter().any(|node| count(node, "visits") == 1));
+    nodes.rotate_left(2);
+    refresh(&mut nodes).await?;
+    assert_eq!(count(&nodes[0], "visits"), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn all_nodes_restart_from_their_disks_after_a_crash() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    for round in 0..3 {
+        let mut nodes = start_all(directory.path())?;
+        assert!(all_count("starts", round)(&nodes));
+        nodes[0].update::<PnCounter>("starts", |starts| starts.add(1))?;
+        confirm(&mut nodes).await?;
+        refresh(&mut nodes).await?;
+        run_until(&mut nodes, all_count("starts", round + 1)).await?;
+        let is_saved = |node: &Node| node.replica.events_not_on_disk() == Some(0);
+        run_until(&mut nodes, |nodes| nodes.iter().all(is_saved)).await?;
+    }
+    Ok(())
+}
