@@ -9,6 +9,7 @@ const PROCESS_CHECKS: &[&str] = &[
     "failover",
     "workers",
     "carts",
+    "broker",
     "recipes",
     "upgrade",
     "memory",

@@ -1,5 +1,6 @@
 //! Checks that run real `dd-node` processes, such as `cargo xtask crash` and `cargo xtask upgrade`.
 
+mod broker;
 mod browser;
 mod carts;
 mod crash;
@@ -27,6 +28,7 @@ enum Command {
     Failover(failover::Failover),
     Workers(workers::Workers),
     Carts(carts::Carts),
+    Broker(broker::Broker),
     Recipes(recipes::Recipes),
     Upgrade(upgrade::Upgrade),
     Memory(memory_limits::MemoryLimits),
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
         Command::Failover(failover) => failover.run(),
         Command::Workers(workers) => workers.run(),
         Command::Carts(carts) => carts.run(),
+        Command::Broker(broker) => broker.run(),
         Command::Recipes(recipes) => recipes.run(),
         Command::Upgrade(upgrade) => upgrade.run(),
         Command::Memory(memory) => memory.run(),

@@ -1,0 +1,115 @@
+//! A node that replicates through an MQTT broker, which can neither read nor forge its traffic.
+//!
+//! With a broker on port 1883, run this in three terminals, with the names `a`, `b` and `c` and the
+//! same `CLUSTER_SECRET`, such as the output of `openssl rand -hex 32`:
+//!
+//! ```sh
+//! cargo run -p over-mqtt --example over_mqtt -- a /tmp/shop 127.0.0.1:1883 {a,b,c}@$(hostname)
+//! ```
+//!
+//! Then type `set BYTES` to write a value of that size, `get` to read it, or `problems`.
+//! `cargo xtask broker` checks this program through restarts of the broker and of all nodes.
+
+mod pump;
+
+use std::path::Path;
+use std::process::Command;
+
+use dd_extension::certificates::SharedSecret;
+use dd_extension::types::LwwRegister;
+use dd_extension::{
+    Cluster, ClusterConfig, Consistency, DistributedData, Error, Key, Store, StoreConfig,
+};
+use tokio::task::spawn_blocking;
+
+use crate::pump::{is_topic_level, mqtt_link};
+
+const TEXT: Key<LwwRegister<String>> = Key::new("text");
+/// Suits a broker on a fast network. On a slow one, use 1200.
+const PACKET_SIZE: u16 = 16_384;
+const USAGE: &str = "usage: over_mqtt NAME DIRECTORY BROKER_HOST:PORT NAME@HOST...";
+
+#[tokio::main]
+async fn main() -> Result<(), Error> {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [name, directory, broker, seeds @ ..] = &args[..] else {
+        return Err(Error::other(USAGE));
+    };
+    let (host, port) = broker.rsplit_once(':').ok_or(Error::other(USAGE))?;
+    let port = port.parse().map_err(|_| Error::other(USAGE))?;
+    let secret = std::env::var("CLUSTER_SECRET")
+        .map_err(|_| Error::other("set CLUSTER_SECRET to the output of `openssl rand -hex 32`"))?;
+    let secret = SharedSecret::new(&"shop".parse()?, &[secret])?;
+    // With the host name in it, a clone of this machine gets another address, and is detected.
+    let address = format!("{name}@{}", host_name()?);
+    if let Some(bad) = seeds
+        .iter()
+        .chain([&address])
+        .find(|it| !is_topic_level(it))
+    {
+        return Err(Error::other(format!(
+            "{bad:?} may only have letters, digits and -_.@"
+        )));
+    }
+
+    let mut config = ClusterConfig::new("0.0.0.0:0".parse()?)
+        .over(mqtt_link(&address, PACKET_SIZE, host, port))
+        .secret(secret, name.parse()?)
+        .nodes(seeds.len())
+        .bootstrap_with_all()
+        .data(Path::new(directory).join(name));
+    for seed in seeds {
+        config = config.seed(seed);
+    }
+    // This prints what the node is waiting for, such as a peer that refuses its secret.
+    let (progress, mut waiting) = tokio::sync::watch::channel(String::new());
+    tokio::spawn(async move {
+        while waiting.changed().await.is_ok() {
+            println!("{}", *waiting.borrow());
+        }
+    });
+    let cluster = Cluster::join_or_bootstrap(config.tell_waiting(progress)).await?;
+    let dd = DistributedData::new();
+    let store = dd.start(&cluster, StoreConfig::default()).await?;
+    store.ready().await?;
+    println!("ready");
+
+    let read_line = || std::io::stdin().lines().next().transpose();
+    while let Some(line) = spawn_blocking(read_line).await.map_err(Error::other)?? {
+        match run(&store, &line).await {
+            Ok(reply) => println!("{reply}"),
+            Err(error) => println!("error: {error}"),
+        }
+    }
+    Ok(dd.stop().await?)
+}
+
+async fn run(store: &Store, command: &str) -> Result<String, Error> {
+    match command.split_whitespace().collect::<Vec<_>>()[..] {
+        ["set", bytes] => {
+            let bytes: u32 = bytes.parse().map_err(Error::other)?;
+            let text = "x".repeat(bytes as usize);
+            store.update(&TEXT, |register| register.set(&text))?;
+            store.confirmed(Consistency::majority()).await?;
+            Ok("confirmed".to_owned())
+        }
+        ["get"] => {
+            store.refreshed(Consistency::majority()).await?;
+            let text = store.read(&TEXT, |register| register.get())??;
+            Ok(format!("{} bytes", text.unwrap_or_default().len()))
+        }
+        ["problems"] => {
+            let problems: Vec<_> = store.problems()?.iter().map(ToString::to_string).collect();
+            Ok(format!("problems: {problems:?}"))
+        }
+        _ => Err(Error::other("type `set BYTES`, `get` or `problems`")),
+    }
+}
+
+fn host_name() -> Result<String, Error> {
+    if let Ok(name) = std::env::var("HOSTNAME") {
+        return Ok(name);
+    }
+    let output = Command::new("hostname").output()?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

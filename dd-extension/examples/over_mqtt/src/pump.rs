@@ -1,0 +1,61 @@
+//! Carries the packets of a link through an MQTT broker.
+
+use std::time::Duration;
+
+use dd_extension::transport::PacketLink;
+use rumqttc::{AsyncClient, Event, MqttOptions, Packet, QoS};
+
+/// Maximum size of an MQTT message in bytes, well above the largest packet.
+const MAX_MESSAGE: usize = 1024 * 1024;
+
+/// Creates the link of the node at `address`, whose packets travel on the topics `shop/TO/FROM`.
+pub(crate) fn mqtt_link(address: &str, packet_size: u16, host: &str, port: u16) -> PacketLink {
+    let (link, mut outgoing, incoming) = PacketLink::with_packet_size(address, packet_size);
+    let mut options = MqttOptions::new(address, host, port);
+    // A message above this limit would end the connection, and anyone can publish one.
+    options.set_max_packet_size(MAX_MESSAGE, MAX_MESSAGE);
+    options.set_keep_alive(Duration::from_secs(5));
+    let (client, mut events) = AsyncClient::new(options, 2);
+    events.network_options.set_tcp_nodelay(true);
+
+    let (publisher, own) = (client.clone(), address.to_owned());
+    tokio::spawn(async move {
+        while let Some((to, packet)) = outgoing.recv().await {
+            // QUIC answers any sender, and a wildcard in a topic would end the connection.
+            if is_topic_level(&to) {
+                let topic = format!("shop/{to}/{own}");
+                let sent = publisher.publish_bytes(topic, QoS::AtMostOnce, false, packet);
+                let Ok(()) = sent.await else { break };
+            }
+        }
+    });
+    let inbox = format!("shop/{address}/+");
+    tokio::spawn(async move {
+        while !incoming.is_closed() {
+            match events.poll().await {
+                Ok(Event::Incoming(Packet::ConnAck(_))) => {
+                    // Another task waits for room in the client's queue, which this one empties.
+                    let (client, inbox) = (client.clone(), inbox.clone());
+                    tokio::spawn(async move { client.subscribe(inbox, QoS::AtMostOnce).await });
+                }
+                Ok(Event::Incoming(Packet::Publish(message))) => {
+                    let from = message.topic.rsplit('/').next().unwrap_or_default();
+                    let received = incoming.send((from.to_owned(), message.payload));
+                    let Ok(()) = received.await else { break };
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    eprintln!("reconnecting to the broker: {error}");
+                    tokio::time::sleep(Duration::from_millis(500)).await;
+                }
+            }
+        }
+    });
+    link
+}
+
+/// Returns true if `address` can be one level of a topic.
+pub(crate) fn is_topic_level(address: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+    !address.is_empty() && address.bytes().all(is_plain)
+}
