@@ -25,9 +25,12 @@ fn config(name: &str) -> ClusterConfig {
 }
 
 fn over(hub: &Hub, name: &str, host: &str) -> ClusterConfig {
-    let address = format!("{name}@{host}");
-    let (link, outgoing, incoming) = PacketLink::new(&address);
-    hub.attach(&address, outgoing, incoming);
+    let (link, outgoing, incoming) = PacketLink::new(format!("{name}@{host}"));
+    hub.attach(link.address(), outgoing, incoming);
+    seeded(name, link)
+}
+
+fn seeded(name: &str, link: PacketLink) -> ClusterConfig {
     let seeds = NAMES.iter().map(|name| format!("{name}@host"));
     seeds.fold(config(name).over(link), ClusterConfig::seed)
 }
@@ -94,23 +97,28 @@ async fn a_value_arrives_despite_loss_duplicates_and_reordering() {
     assert_eq!(nodes[0].cluster.local_addr(), None);
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_transfer_over_a_slow_link_makes_no_member_suspect() {
-    let (_hub, nodes) = start_with(HubFaults {
-        bytes_per_sec: Some(25_000),
+fn slow_link(bytes_per_sec: u64) -> HubFaults {
+    HubFaults {
+        bytes_per_sec: Some(bytes_per_sec),
         latency: Duration::from_millis(25),
         ..HubFaults::default()
-    })
-    .await;
-    let events = || {
-        let of = |node: &Node| node.store.status().unwrap().member_events;
-        format!("{:?}", nodes.iter().map(of).collect::<Vec<_>>())
-    };
+    }
+}
+
+/// Returns how often members change their state while a value of `bytes` bytes replicates.
+async fn state_changes(nodes: &[Node], bytes: usize) -> usize {
+    let of = |node: &Node| node.store.status().unwrap().member_events.len();
     sleep(Duration::from_secs(2)).await;
-    let before = events();
-    replicate(&nodes, 300_000).await;
+    let before: usize = nodes.iter().map(of).sum();
+    replicate(nodes, bytes).await;
     sleep(Duration::from_secs(5)).await;
-    assert_eq!(events(), before);
+    nodes.iter().map(of).sum::<usize>() - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_over_a_slow_link_makes_no_member_suspect() {
+    let (_hub, nodes) = start_with(slow_link(25_000)).await;
+    assert_eq!(state_changes(&nodes, 300_000).await, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,6 +168,23 @@ mod slow {
         .await;
         replicate(&nodes, 4_000_000).await;
         assert!(hub.bytes() < 13_000_000, "{} bytes", hub.bytes());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_packets_need_the_documented_bandwidth() {
+        const SIZE: u16 = 16_384;
+        let twenty_packets_per_peer = 2 * 20 * u64::from(SIZE);
+        for (rate, bytes) in [(twenty_packets_per_peer, 4_000_000), (25_000, 300_000)] {
+            let hub = Hub::new(slow_link(rate));
+            let config = |name: &str| {
+                let (link, outgoing, incoming) =
+                    PacketLink::with_packet_size(format!("{name}@host"), SIZE);
+                hub.attach(link.address(), outgoing, incoming);
+                seeded(name, link)
+            };
+            let changes = state_changes(&start_all(config).await, bytes).await;
+            assert_eq!(changes == 0, rate == twenty_packets_per_peer, "{rate}");
+        }
     }
 
     #[tokio::test]

@@ -41,6 +41,8 @@ impl Transport for Faulty {
     }
 
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
+        // Retries without backoff would keep the paused clock from advancing.
+        assert!(self.stats().bytes_sent < 15_000_000, "too many retries");
         match self.fault {
             _ if self.is_repaired.load(Ordering::Relaxed) => self.inner.send(peer, frame),
             Fault::LosesPercent(percent) if self.rng.chance(percent) => Ok(()),
@@ -104,8 +106,6 @@ async fn repeated_gaps_are_reported_and_back_off() {
     }
     let problem = &problems_of(&b.store, "transport_fault")[0];
     assert!(problem.text.contains("loses or reorders frames from a"));
-    let sent = a.store.status().unwrap().transport.bytes_sent;
-    assert!(sent < 15_000_000, "{sent} bytes");
 
     is_repaired.store(true, Ordering::Relaxed);
     sleep(Duration::from_secs(61)).await;
