@@ -12,6 +12,9 @@ use crate::wire::frame::{Data, Ends, SyncKind};
 
 /// Size in bytes above which a value is large, and what a sync must deliver to count as progress.
 const LARGE: usize = MAX_FRAME;
+/// Bytes of aborted reconciliations from which we count them as failures. Any gap restarts one, even
+/// if its values are small, but a short one succeeds after some cheap attempts.
+const MAX_RECONCILED: usize = 32 * 1024 * 1024;
 /// Number of consecutive failed syncs from which we report the loss and back off.
 const MAX_FAILURES: u32 = 3;
 /// The first delay before another sync is requested. It doubles with each further failure.
@@ -25,6 +28,8 @@ pub struct FrameLoss {
     sync: WatchedSync,
     /// Number of syncs that have failed since the last progress.
     failures: u32,
+    /// Bytes of reconciliations received since the last progress.
+    reconciled: usize,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -32,9 +37,9 @@ struct WatchedSync {
     number: u64,
     next_frame: u64,
     has_gap: bool,
-    /// Bytes received of the current message, or of the whole sync if it is a reconciliation.
+    /// Bytes received of the current message.
     incomplete: usize,
-    /// Bytes of the messages that arrived before any gap.
+    /// Bytes of the messages that arrived before any gap, and could be applied.
     delivered: usize,
     /// Whether the sync has been counted as failed, or never will be.
     is_decided: bool,
@@ -44,7 +49,11 @@ impl FrameLoss {
     /// Records a frame. Returns how long to request no events, if it shows yet another failure.
     pub fn record(&mut self, data: &Data) -> Option<Duration> {
         // Once we know of a large value, don't wait to see it: the first gap triggers the retry.
-        let large = if self.is_persistent() { 0 } else { LARGE };
+        let is_hopeless = self.is_persistent() || self.reconciled > MAX_RECONCILED;
+        let large = if is_hopeless { 0 } else { LARGE };
+        if data.kind == SyncKind::Reconciliation {
+            self.reconciled = self.reconciled.saturating_add(data.chunk.len());
+        }
         let mut has_failed = false;
         if data.sync > self.sync.number {
             // The end of the previous sync may have been lost.
@@ -79,6 +88,7 @@ impl FrameLoss {
     /// Forgets the failures, because the peer's data has arrived.
     pub fn reset(&mut self) {
         self.failures = 0;
+        self.reconciled = 0;
     }
 
     /// Returns `true` if gaps keep a large value from arriving.
@@ -100,10 +110,9 @@ impl WatchedSync {
         }
         self.incomplete = self.incomplete.saturating_add(data.chunk.len());
         let has_failed = self.has_gap && self.fail(large);
-        if data.ends == Ends::Sync || data.ends == Ends::Message && data.kind == SyncKind::Ordinary
-        {
+        if data.ends != Ends::Nothing {
             let bytes = std::mem::take(&mut self.incomplete);
-            if !self.has_gap {
+            if !self.has_gap && data.kind == SyncKind::Ordinary {
                 self.delivered = self.delivered.saturating_add(bytes);
             }
         }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crdt_core::LwwRegister;
-use dd_gossip::Config;
+use dd_gossip::{Config, Replica};
 
 use crate::support::net::Net;
-use crate::support::{Rng, config};
+use crate::support::{Rng, config, restarted};
 
 const NAMES: [&str; 2] = ["a", "b"];
 
@@ -78,4 +78,52 @@ fn many_small_values_arrive_without_a_report() {
         assert!(!is_reported(&mut net));
     }
     net.assert_equal();
+}
+
+#[test]
+fn a_reconciliation_of_small_values_is_retried_at_once() {
+    let (mut net, mut rng) = (pair(), Rng(1));
+    for number in 0..200 {
+        write(&mut net, &number.to_string(), 1000);
+    }
+    net.delete("a", "0");
+    // The tombstone is collected, so the empty replica needs a reconciliation.
+    run(&mut net, 10, |_| false);
+    net.put(Replica::new(restarted("b", 2, &NAMES), net.now));
+    net.connect("a", "b");
+    for _ in 0..30 {
+        run(&mut net, 1, |_| rng.below(100) < 5);
+        assert!(!is_reported(&mut net));
+    }
+    let counts = net["b"].counts();
+    assert!(counts.comparisons_received > 0 && counts.sessions_broken > 3);
+    net.assert_equal();
+}
+
+#[test]
+fn the_backoff_ends_when_the_value_has_arrived() {
+    let mut net = pair();
+    write(&mut net, "large", 500_000);
+    run(&mut net, 100, |at| at >= 50);
+    assert!(is_reported(&mut net));
+    for _ in 0..70 {
+        if is_reported(&mut net) {
+            run(&mut net, 1, |_| false);
+        }
+    }
+    // The next push reveals that this one is lost, and its events are requested at once.
+    write(&mut net, "lost", 10);
+    run(&mut net, 1, |_| true);
+    write(&mut net, "next", 10);
+    run(&mut net, 1, |_| false);
+    net.assert_equal();
+}
+
+#[test]
+fn unfinished_syncs_on_a_reliable_transport_are_no_loss() {
+    let mut net = pair();
+    net["b"].set_transport_reliable(true);
+    write(&mut net, "large", 500_000);
+    run(&mut net, 60, |at| at >= 50);
+    assert!(!is_reported(&mut net));
 }

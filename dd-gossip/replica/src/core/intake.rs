@@ -118,7 +118,9 @@ impl Core {
         node: &NodeId,
     ) -> Result<(), FrameError> {
         if self.is_staging_duplicate(now, node) && holds!("one-transfer-is-staged") {
-            self.peers.process_mut(node)?.catch_up.asked = None;
+            let catch_up = &mut self.peers.process_mut(node)?.catch_up;
+            catch_up.asked = None;
+            catch_up.loss.excuse(None);
             self.restart_sync(now, node)?;
         }
         Ok(())

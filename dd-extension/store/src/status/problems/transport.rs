@@ -31,10 +31,7 @@ impl Diagnosis<'_> {
             problem.node = Some(rejected.peer.clone());
             problem.since = Some(rejected.at);
         }
-        // QUIC loses no frames. Its syncs only look that way if the sender keeps abandoning them.
-        let may_lose_frames = status.transport_health.medium == Medium::Custom;
-        let peers = status.replica.peers.iter();
-        for peer in peers.filter(|peer| may_lose_frames && peer.loses_frames) {
+        for peer in status.replica.peers.iter().filter(|it| it.loses_frames) {
             let text = format!(
                 "the transport loses or reorders frames from {}, so large values don't arrive",
                 peer.node

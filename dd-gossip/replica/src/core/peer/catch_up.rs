@@ -37,6 +37,14 @@ pub(crate) struct CatchUp {
 }
 
 impl CatchUp {
+    /// Ends any backoff after frame loss, because the peer's data has arrived.
+    pub(crate) fn end_backoff(&mut self) {
+        if self.loss.is_persistent() {
+            self.retry_at = None;
+        }
+        self.loss.reset();
+    }
+
     /// Returns whether we have requested missing events from the peer, or have been receiving them,
     /// at any time since `then`.
     pub(crate) fn is_under_way(&self, then: Time) -> bool {
