@@ -62,8 +62,18 @@ fn start_all(directory: &Path) -> Result<Vec<Node>> {
     }
     let addresses = transports.iter().map(|it| it.local_addr().to_string());
     let seeds: Vec<String> = addresses.collect();
-    let start = |(it, name)| Node::start(it, &seeds, NAMES.len(), &directory.join(name));
-    transports.into_iter().zip(NAMES).map(start).collect()
+    let mut nodes = Vec::new();
+    for (transport, address) in transports.into_iter().zip(seeds.clone()) {
+        let directory = directory.join(transport.node().as_str());
+        nodes.push(Node::start(
+            transport,
+            address,
+            &seeds,
+            NAMES.len(),
+            &directory,
+        )?);
+    }
+    Ok(nodes)
 }
 
 /// Runs the `nodes` until `is_done` returns true.

@@ -40,9 +40,11 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts one of `nodes` nodes. The same call serves the first start and every later one.
+    /// Starts one of `nodes` nodes, which the others reach at `address`. The same call serves the
+    /// first start and every later one.
     pub(crate) fn start(
         mut transport: QuicTransport,
+        address: String,
         seeds: &[String],
         nodes: usize,
         directory: &Path,
@@ -51,7 +53,6 @@ impl Node {
         for seed in seeds {
             transport.seed(seed)?;
         }
-        let address = transport.local_addr().to_string();
         let timing = SwimTiming::default();
         let membership = Swim::new(node.clone(), address, wall(), false, timing, random());
         let membership = membership.of_nodes(nodes);
@@ -160,6 +161,7 @@ impl Node {
     fn update_members(&mut self, now: Time) {
         let report = self.replica.report_for_membership();
         self.membership.handle_store_report(now, report);
+        self.membership.set_current(self.replica.is_current());
         while let Some(node) = self.membership.poll_unwanted() {
             self.transport.forget(&node);
         }

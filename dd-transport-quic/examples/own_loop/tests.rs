@@ -1,5 +1,8 @@
 //! Checks the features that depend on the driver.
 
+use dd_testkit::{Hub, HubFaults};
+use dd_transport_quic::PacketLink;
+
 use super::*;
 
 fn all_count(key: &'static str, expected: i128) -> impl Fn(&[Node]) -> bool {
@@ -89,4 +92,28 @@ async fn all_nodes_restart_from_their_disks_after_a_crash() -> Result<()> {
         run_until(&mut nodes, |nodes| nodes.iter().all(is_saved)).await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn nodes_on_a_link_find_each_other_through_one_seed() -> Result<()> {
+    let (directory, hub) = (tempfile::tempdir()?, Hub::new(HubFaults::default()));
+    let mut nodes = Vec::new();
+    for name in NAMES {
+        let (link, outgoing, incoming) = PacketLink::new(name);
+        hub.attach(name, outgoing, incoming);
+        let mut config = QuicConfig::new("127.0.0.1:0".parse()?);
+        config.link = Some(link);
+        let identity = Identity::dev(&"shop".parse()?, &name.parse()?, "a secret")?;
+        let transport = QuicTransport::bind(identity.allow_dev_beyond_loopback(), config)?;
+        let (seeds, directory) = (["a".to_owned()], directory.path().join(name));
+        nodes.push(Node::start(
+            transport,
+            name.to_owned(),
+            &seeds,
+            3,
+            &directory,
+        )?);
+    }
+    let is_meshed = |node: &Node| node.replica.connected_members() == 2 && node.replica.votes();
+    run_until(&mut nodes, |nodes| nodes.iter().all(is_meshed)).await
 }
