@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use dd_extension::transport::PacketLink;
 use dd_extension::types::{LwwRegister, PnCounter};
-use dd_extension::{Cluster, ClusterConfig, Consistency, Identity, JoinError, Key, StoreConfig};
+use dd_extension::{
+    Cluster, ClusterConfig, Consistency, Identity, JoinError, Key, Role, StoreConfig,
+};
 use dd_testkit::{Hub, HubFaults, free_address};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use crate::node::{Node, cluster_id, id, problems_of, soon, until};
+use crate::node::{Node, agree, cluster_id, id, problems_of, soon, until};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
@@ -97,28 +99,42 @@ async fn a_value_arrives_despite_loss_duplicates_and_reordering() {
     assert_eq!(nodes[0].cluster.local_addr(), None);
 }
 
-fn slow_link(bytes_per_sec: u64) -> HubFaults {
-    HubFaults {
-        bytes_per_sec: Some(bytes_per_sec),
+/// Lets the first `writers` nodes write 200 kB each at 25 kB/s, and checks that no member changes
+/// its state meanwhile.
+async fn assert_healthy_on_slow_link(packet_size: u16, writers: usize) {
+    let hub = Hub::new(HubFaults {
+        bytes_per_sec: Some(25_000),
         latency: Duration::from_millis(25),
         ..HubFaults::default()
-    }
-}
-
-/// Returns how often members change their state while a value of `bytes` bytes replicates.
-async fn state_changes(nodes: &[Node], bytes: usize) -> usize {
-    let of = |node: &Node| node.store.status().unwrap().member_events.len();
+    });
+    let config = |name: &str| {
+        let (link, outgoing, incoming) =
+            PacketLink::with_packet_size(format!("{name}@host"), packet_size);
+        hub.attach(link.address(), outgoing, incoming);
+        seeded(name, link)
+    };
+    let nodes = start_all(config).await;
+    let changes = |node: &Node| node.store.status().unwrap().member_events.len();
     sleep(Duration::from_secs(2)).await;
-    let before: usize = nodes.iter().map(of).sum();
-    replicate(nodes, bytes).await;
-    sleep(Duration::from_secs(5)).await;
-    nodes.iter().map(of).sum::<usize>() - before
+    let before: usize = nodes.iter().map(changes).sum();
+    for (node, name) in nodes.iter().zip(NAMES).take(writers) {
+        let key = Key::<LwwRegister<String>>::new(name);
+        node.store
+            .update(&key, |it| it.set(&name.repeat(200_000)))
+            .unwrap();
+    }
+    soon(async {
+        while !agree(&Vec::from_iter(&nodes)) {
+            sleep(Duration::from_secs(3)).await;
+        }
+    })
+    .await;
+    assert_eq!(nodes.iter().map(changes).sum::<usize>(), before);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_transfer_over_a_slow_link_makes_no_member_suspect() {
-    let (_hub, nodes) = start_with(slow_link(25_000)).await;
-    assert_eq!(state_changes(&nodes, 300_000).await, 0);
+    assert_healthy_on_slow_link(1200, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,6 +147,43 @@ async fn a_store_restarts_on_its_link() {
             .await
             .unwrap();
     replicate(&nodes, 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewal_roles_and_read_replicas_work_over_a_link() {
+    let (hub, nodes) = start_with(HubFaults::default()).await;
+    let renewed = Identity::dev(&cluster_id(), &id("a"), "secret").unwrap();
+    assert!(nodes[0].cluster.renew(renewed.clone()).is_err());
+    nodes[0]
+        .cluster
+        .renew(renewed.allow_dev_beyond_loopback())
+        .unwrap();
+    let leader = soon(
+        Role::new("planner")
+            .allow_token_reset()
+            .campaign(&nodes[0].store),
+    )
+    .await
+    .unwrap();
+    soon(leader.confirm()).await.unwrap();
+    let reader = soon(Cluster::read(over(&hub, "reader", "host")))
+        .await
+        .unwrap();
+    let mut nodes = nodes;
+    nodes.push(Node::start(reader, StoreConfig::default()).await);
+    replicate(&nodes, 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_static_peer_list_works_over_a_link() {
+    let hub = Hub::new(HubFaults::default());
+    let listed = |name: &str| {
+        let (link, outgoing, incoming) = PacketLink::new(name);
+        hub.attach(name, outgoing, incoming);
+        let config = config(name).over(link);
+        NAMES.iter().fold(config, |it, peer| it.peer(*peer, *peer))
+    };
+    replicate(&start_all(listed).await, 10).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -171,19 +224,9 @@ mod slow {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_packets_need_the_documented_bandwidth() {
-        const SIZE: u16 = 16_384;
-        let twenty_packets_per_peer = 2 * 20 * u64::from(SIZE);
-        for (rate, bytes) in [(twenty_packets_per_peer, 4_000_000), (25_000, 300_000)] {
-            let hub = Hub::new(slow_link(rate));
-            let config = |name: &str| {
-                let (link, outgoing, incoming) =
-                    PacketLink::with_packet_size(format!("{name}@host"), SIZE);
-                hub.attach(link.address(), outgoing, incoming);
-                seeded(name, link)
-            };
-            let changes = state_changes(&start_all(config).await, bytes).await;
-            assert_eq!(changes == 0, rate == twenty_packets_per_peer, "{rate}");
+    async fn transfers_in_all_directions_make_no_member_suspect_at_any_packet_size() {
+        for packet_size in [1200, 16_384, 65_527] {
+            assert_healthy_on_slow_link(packet_size, 3).await;
         }
     }
 

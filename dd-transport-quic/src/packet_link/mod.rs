@@ -5,7 +5,7 @@
 //! socket addresses that quinn needs.
 
 mod addresses;
-mod congestion;
+mod capacity;
 mod socket;
 
 use std::fmt;
@@ -18,7 +18,8 @@ use quinn::{MtuDiscoveryConfig, TransportConfig};
 use tokio::sync::mpsc::{self, Receiver, Sender, WeakSender};
 
 use self::addresses::AddressTable;
-use self::congestion::DelayLimit;
+use self::capacity::ObservedCubic;
+pub(crate) use self::capacity::capacity_of;
 pub(crate) use self::socket::LinkSocket;
 
 /// The other node's address, and the payload.
@@ -94,7 +95,7 @@ struct Inner {
 #[expect(clippy::type_complexity, reason = "an alias would be one more name")]
 impl PacketLink {
     /// Creates the link of the node at `address`, and returns it with its `outgoing` and `incoming`
-    /// channels. Packets have at most 1200 bytes, which suits datagrams and slow links.
+    /// channels. Packets have at most 1200 bytes, which also fits into a datagram.
     ///
     /// An address has 1 to 260 bytes, without spaces or control characters, and is never resolved.
     /// A cloned machine is only detected if it gets another address, so include the host name.
@@ -107,9 +108,7 @@ impl PacketLink {
     /// Like [`new`](Self::new), for packets of up to `packet_size` bytes, from 1200 to 65 527. Two
     /// nodes use the smaller of their sizes.
     ///
-    /// With a broker on a fast network, 16 384 saves much CPU time on large transfers. Probes wait
-    /// behind whole packets, so the link must carry 20 of them per second for each peer. Otherwise
-    /// healthy members become suspect during such a transfer.
+    /// With a broker or a byte stream, 16 384 saves much CPU time on large transfers.
     pub fn with_packet_size(
         address: impl Into<String>,
         packet_size: u16,
@@ -168,7 +167,7 @@ impl PacketLink {
         config
             .initial_mtu(self.packet_size())
             .mtu_discovery_config(Some(discovery))
-            .congestion_controller_factory(Arc::new(DelayLimit));
+            .congestion_controller_factory(Arc::new(ObservedCubic));
     }
 
     /// Returns the socket address under which quinn knows `address`.

@@ -25,7 +25,7 @@ use tokio::task::spawn_blocking;
 use crate::pump::{is_topic_level, mqtt_link};
 
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
-/// Suits a broker on a fast network. On a slow one, use 1200.
+/// Large packets save CPU time, because the client and the broker work per message.
 const PACKET_SIZE: u16 = 16_384;
 const USAGE: &str = "usage: over_mqtt NAME DIRECTORY BROKER_HOST:PORT NAME@HOST...";
 
@@ -53,7 +53,7 @@ async fn main() -> Result<(), Error> {
     }
 
     let mut config = ClusterConfig::new("0.0.0.0:0".parse()?)
-        .over(mqtt_link(&address, PACKET_SIZE, host, port))
+        .over(mqtt_link(&address, PACKET_SIZE, host, port).await)
         .secret(secret, name.parse()?)
         .nodes(seeds.len())
         .bootstrap_with_all()

@@ -98,7 +98,7 @@ impl Nodes {
             joins.spawn(Cluster::join_or_bootstrap(match network {
                 Network::Udp => config,
                 Network::Mqtt { port, packet_size } => {
-                    config.over(mqtt_link(address, *packet_size, "127.0.0.1", *port))
+                    config.over(mqtt_link(address, *packet_size, "127.0.0.1", *port).await)
                 }
                 Network::InMemory { hub, packet_size } => {
                     let (link, outgoing, incoming) =

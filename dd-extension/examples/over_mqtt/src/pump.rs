@@ -1,15 +1,23 @@
 //! Carries the packets of a link through an MQTT broker.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dd_extension::transport::PacketLink;
-use rumqttc::{AsyncClient, Event, MqttOptions, Packet, QoS};
+use rumqttc::{AsyncClient, Event, MqttOptions, Packet, QoS, SubscribeReasonCode};
+use tokio::sync::Notify;
 
 /// Maximum size of an MQTT message in bytes, well above the largest packet.
 const MAX_MESSAGE: usize = 1024 * 1024;
 
 /// Creates the link of the node at `address`, whose packets travel on the topics `shop/TO/FROM`.
-pub(crate) fn mqtt_link(address: &str, packet_size: u16, host: &str, port: u16) -> PacketLink {
+/// Waits until the node can receive.
+pub(crate) async fn mqtt_link(
+    address: &str,
+    packet_size: u16,
+    host: &str,
+    port: u16,
+) -> PacketLink {
     let (link, mut outgoing, incoming) = PacketLink::with_packet_size(address, packet_size);
     let mut options = MqttOptions::new(address, host, port);
     // A message above this limit would end the connection, and anyone can publish one.
@@ -30,6 +38,8 @@ pub(crate) fn mqtt_link(address: &str, packet_size: u16, host: &str, port: u16) 
         }
     });
     let inbox = format!("shop/{address}/+");
+    let subscribed = Arc::new(Notify::new());
+    let notify = Arc::clone(&subscribed);
     tokio::spawn(async move {
         while !incoming.is_closed() {
             match events.poll().await {
@@ -38,6 +48,10 @@ pub(crate) fn mqtt_link(address: &str, packet_size: u16, host: &str, port: u16) 
                     let (client, inbox) = (client.clone(), inbox.clone());
                     tokio::spawn(async move { client.subscribe(inbox, QoS::AtMostOnce).await });
                 }
+                Ok(Event::Incoming(Packet::SubAck(ack))) => match ack.return_codes[..] {
+                    [SubscribeReasonCode::Success(_)] => notify.notify_one(),
+                    _ => eprintln!("the broker does not let this node subscribe to {inbox}"),
+                },
                 Ok(Event::Incoming(Packet::Publish(message))) => {
                     let from = message.topic.rsplit('/').next().unwrap_or_default();
                     let received = incoming.send((from.to_owned(), message.payload));
@@ -51,6 +65,7 @@ pub(crate) fn mqtt_link(address: &str, packet_size: u16, host: &str, port: u16) 
             }
         }
     });
+    subscribed.notified().await;
     link
 }
 

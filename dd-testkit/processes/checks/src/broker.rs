@@ -2,6 +2,7 @@
 //! through Mosquitto.
 
 use std::fs;
+use std::io::read_to_string;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -148,10 +149,13 @@ impl Setup {
             .args([root.join("data"), root.join("copy")])
             .status()?;
         ensure!(status.success(), "failed to copy the data directory");
-        let output = self.command("a", "host-copy", "copy", SECRET).output()?;
-        let error = String::from_utf8_lossy(&output.stderr);
+        let mut command = self.command("a", "host-copy", "copy", SECRET);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut clone = Process::start(command.stdin(Stdio::null()), Some)?;
+        let status = clone.end()?;
+        let error = read_to_string(clone.child.stderr.take().context("no error output")?)?;
         ensure!(
-            !output.status.success() && error.contains("a@host-a"),
+            !status.success() && error.contains("a@host-a"),
             "the clone said: {error}"
         );
         Ok(())
