@@ -1,13 +1,13 @@
 //! An in-memory message broker with loss, jitter and limited bandwidth, for packet links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{Receiver, Sender};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::Rng;
 
@@ -70,15 +70,29 @@ impl Hub {
         let (hub, from) = (self.clone(), address.to_owned());
         tokio::spawn(async move {
             let mut busy_until = Instant::now();
-            while let Some((to, packet)) = outgoing.recv().await {
-                let arrivals = hub.0.lock().arrivals(packet.len(), &mut busy_until);
-                for at in arrivals {
-                    let (hub, from, to) = (hub.clone(), from.clone(), to.clone());
-                    let packet = packet.clone();
-                    tokio::spawn(async move {
-                        sleep_until(at).await;
-                        hub.deliver(from, &to, packet).await;
-                    });
+            // Sorted by arrival. One task delivers them, so that only jitter reorders them.
+            let mut in_transit = VecDeque::<(Instant, Packet)>::new();
+            loop {
+                let sent = match in_transit.front() {
+                    Some((at, _)) => timeout_at(*at, outgoing.recv()).await,
+                    None => Ok(outgoing.recv().await),
+                };
+                match sent {
+                    Ok(Some(packet)) => {
+                        for at in hub.0.lock().arrivals(packet.1.len(), &mut busy_until) {
+                            let place = in_transit.partition_point(|(other, _)| *other <= at);
+                            in_transit.insert(place, (at, packet.clone()));
+                        }
+                    }
+                    Ok(None) => match in_transit.front() {
+                        Some((at, _)) => sleep_until(*at).await,
+                        None => return,
+                    },
+                    Err(_) => {}
+                }
+                let now = Instant::now();
+                while let Some((_, (to, packet))) = in_transit.pop_front_if(|(at, _)| *at <= now) {
+                    hub.deliver(from.clone(), &to, packet).await;
                 }
             }
         });

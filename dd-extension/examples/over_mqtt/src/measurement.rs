@@ -16,7 +16,7 @@ use crate::pump::mqtt_link;
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
 const SECRET: &str = "0f4c1d7a9be25836c07d41fa92e3b65d18a0c9e7f3425b6d8e91a07c4d2f5b38";
-const RUNS: usize = 7;
+const RUNS: usize = 5;
 const LARGE_VALUE: usize = 4_000_000;
 const SMALL_WRITES: usize = 2000;
 
@@ -46,7 +46,7 @@ pub(crate) async fn run(port: u16) -> Result<(), Error> {
     }
     println!("CPU time: a 4 MB value, 20 000 writes in a burst, 2000 majority writes");
     for ((name, _), times) in networks.iter().zip(times) {
-        println!("{name}: {:.0?}", times.map(median));
+        println!("{name}: {:?} ms", times.map(median));
     }
 
     println!("Time for a 4 MB value at a round trip of 50 ms");
@@ -63,7 +63,6 @@ pub(crate) async fn run(port: u16) -> Result<(), Error> {
             "{packet_size} B, {loss_percent} % loss: {:.2?}",
             start.elapsed()
         );
-        nodes.stop().await?;
     }
     Ok(())
 }
@@ -75,9 +74,9 @@ async fn cpu_time(work: impl Future<Output = Result<(), Error>>) -> Result<Durat
     Duration::try_from(time).map_err(Error::other)
 }
 
-fn median(mut times: Vec<Duration>) -> Duration {
+fn median(mut times: Vec<Duration>) -> u128 {
     times.sort();
-    times[times.len() / 2]
+    times[times.len() / 2].as_millis()
 }
 
 struct Nodes(Vec<(DistributedData, Store)>);
@@ -124,7 +123,7 @@ impl Nodes {
     /// Writes `count` values of `bytes` bytes on one node, and waits until all nodes have them.
     async fn write(&self, count: usize, bytes: usize) -> Result<(), Error> {
         let (writer, text) = (&self.0[0].1, "x".repeat(bytes));
-        let key = |number| VALUES.key(&format!("{bytes}/{number}"));
+        let key = |number| VALUES.key(format!("{bytes}/{number}"));
         for number in 0..count {
             writer.update(&key(number), |value| value.set(&text))?;
         }
