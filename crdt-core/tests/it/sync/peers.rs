@@ -118,3 +118,28 @@ fn events_that_a_peer_only_claims_are_not_saved() {
     assert_eq!(server.receive(CLIENT, &client.sync_message(SERVER)), Ok(()));
     assert!(server.save().len() < before + 20);
 }
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn peers_that_are_in_step_share_their_memory_and_stay_silent() {
+        const IDS: usize = 2000;
+        let mut server = empty::<Titles>(1);
+        for id in 0..IDS as u32 {
+            server = server
+                .fork(replica(10 + u64::from(id)))
+                .expect("the id is new");
+            write(&mut server, id);
+        }
+        let names = Vec::from_iter((0..MAX_PEER_BYTES / (64 * IDS) + 1).map(|n| n.to_string()));
+        for name in &names {
+            let mut client = server.fork(replica(2)).expect("the id is new");
+            for _ in 0..2 {
+                assert_eq!(server.receive(name, &client.sync_message(SERVER)), Ok(()));
+                assert_eq!(client.receive(SERVER, &server.sync_message(name)), Ok(()));
+            }
+        }
+        assert!(!names.iter().any(|name| server.needs_sync(name)));
+    }
+}
