@@ -13,6 +13,7 @@ use dd_crdt_causality::{Context, Dot, Seqs};
 use dd_crdt_encoding::Name;
 use dd_crdt_encoding::codec::Writer;
 
+use crate::cover_index::CoverIndex;
 use crate::removal::apply_cuts;
 use crate::store::DotStore;
 use crate::tombstone::Tombstone;
@@ -350,15 +351,18 @@ impl<'a> Merge<'a> {
         let is_remote_only = |at: usize| merged[at].is_remote_only;
         let is_subsumed_by =
             |one: &Tombstone, other: &Tombstone| one.is_covered_by(&other.seen, &other.cuts);
+        let beside = CoverIndex::new(here.iter().map(|(_, tombstone)| tombstone));
         let is_covered = |at: usize, one: &Tombstone| {
-            let beside = here.iter().filter(|(other, _)| *other != at);
-            let mut beside = beside.filter(|(other, tombstone)| {
+            let covers = |(other, tombstone): &(usize, Tombstone)| {
                 // Of two tombstones with the same effect, the one with the greater dot stays.
                 let wins_tie =
                     (is_remote_only(*other) || is_remote_only(at)) && tombstone.dot > one.dot;
-                is_subsumed_by(one, tombstone) && (wins_tie || !is_subsumed_by(tombstone, one))
-            });
-            self.removals.iter().any(|above| is_subsumed_by(one, above)) || beside.next().is_some()
+                *other != at
+                    && is_subsumed_by(one, tombstone)
+                    && (wins_tie || !is_subsumed_by(tombstone, one))
+            };
+            self.removals.iter().any(|above| is_subsumed_by(one, above))
+                || beside.any(one, |index| covers(&here[index]))
         };
         let covered: Vec<usize> = here
             .iter()

@@ -13,6 +13,7 @@ use dd_crdt_causality::{Context, Dot, ReplicaId, Seqs, VersionVector, holds};
 use dd_crdt_encoding::{Name, Path};
 use smallvec::SmallVec;
 
+use crate::crowded::{FEW_EVENTS, crowd_at};
 use crate::delta::atomic_group::AtomicGroup;
 use crate::delta::atomic_groups::AtomicGroups;
 use crate::delta::unit::Unit;
@@ -342,8 +343,12 @@ impl DotStore {
             recent.record(&self.context, |seen| seen, adds.chain(tombstones));
         }
         let mut written = SmallVec::<[Dot; 4]>::new();
-        for (path, tombstone, entry) in unit.tombstones_with_entries() {
-            if self.context.contains(tombstone.dot) {
+        let mut applied = Context::new();
+        for (at, (path, tombstone, entry)) in unit.tombstones_with_entries().enumerate() {
+            if let Some(crowd) = crowd_at(&unit.tombstones, at) {
+                applied = self.apply_crowded_removals(crowd, &self.context.clone(), observer);
+            }
+            if self.context.contains(tombstone.dot) || applied.contains(tombstone.dot) {
                 continue;
             }
             if let Some(entry) = entry.filter(|_| tombstone.saw_all_before())
@@ -356,6 +361,9 @@ impl DotStore {
         }
         let mut written = written.into_iter().peekable();
         for (path, entries) in &unit.adds {
+            if entries.len() > FEW_EVENTS && self.join_crowded_runs(path, entries, observer) {
+                continue;
+            }
             for entry in entries {
                 let is_written = written.next_if_eq(&entry.dot).is_some();
                 if !is_written && !self.context.contains(entry.dot) {

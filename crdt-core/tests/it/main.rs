@@ -7,6 +7,7 @@ mod clock;
 mod collection;
 mod context;
 mod cow_map;
+mod crowded;
 mod edit;
 mod element;
 mod field_names;

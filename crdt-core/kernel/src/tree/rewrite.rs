@@ -276,8 +276,9 @@ impl<'r> Rewrite<'r> {
         summary.overwrites = summary.overwrites.wrapping_add_signed(self.overwrites);
         summary.heirs = summary.heirs.wrapping_add_signed(self.heirs);
         summary.has_runs |= self.has_runs;
-        for (origin, seq) in &self.scratch.new_dots {
-            summary.raise(*origin, *seq);
+        match self.scratch.new_dots[..] {
+            [(origin, seq)] => summary.raise(origin, seq),
+            ref all => summary.raise_all(all.iter().copied()),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! B+tree summaries, which let walks skip the parts of the tree that are irrelevant to them.
 
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use crate::tree::block::Cell;
 use crate::tree::event::{EventHeaders, UnitEvents};
@@ -41,6 +42,10 @@ enum Newest {
 /// slack. As nodes restart, most of their old incarnations no longer have any events here.
 const STALE_ORIGIN_SLACK: usize = 16;
 
+/// Number of origins in a summary above which new ones are added together. Adding a single one
+/// copies all the others.
+const FEW_ORIGINS: usize = 32;
+
 impl Summary {
     /// Returns an upper bound on the sequence numbers from each origin, as sorted `(origin index,
     /// seq)` pairs. The bound may stem from an event that has since been removed.
@@ -77,6 +82,43 @@ impl Summary {
                 *newest = seq.max(*newest)
             }
             _ => self.raise_slow(origin, seq),
+        }
+    }
+
+    /// Like [`raise`](Self::raise), for each of the `(origin index, seq)` pairs `dots`.
+    #[inline]
+    pub(crate) fn raise_all(&mut self, dots: impl Iterator<Item = (u64, u64)>) {
+        let mut new = Vec::new();
+        for (origin, seq) in dots {
+            self.raise_or_defer(origin, seq, &mut new);
+        }
+        self.add_origins(new);
+    }
+
+    /// Like [`raise`](Self::raise), but may leave an origin in `new` for
+    /// [`add_origins`](Self::add_origins).
+    #[inline]
+    fn raise_or_defer(&mut self, origin: u64, seq: u64, new: &mut Vec<(u32, u64)>) {
+        match &self.newest {
+            Newest::Many(many)
+                if many.len() > FEW_ORIGINS
+                    && many
+                        .binary_search_by_key(&origin, |(index, _)| (*index).into())
+                        .is_err() =>
+            {
+                new.push((origin as u32, seq));
+            }
+            _ => self.raise(origin, seq),
+        }
+    }
+
+    #[inline]
+    fn add_origins(&mut self, mut new: Vec<(u32, u64)>) {
+        if !new.is_empty() {
+            new.extend_from_slice(self.newest());
+            new.sort_by_key(|(origin, seq)| (*origin, core::cmp::Reverse(*seq)));
+            new.dedup_by_key(|(origin, _)| *origin);
+            self.newest = Newest::Many(new.into());
         }
     }
 
@@ -123,14 +165,16 @@ impl Summary {
             self.dots += 1;
             self.raise(origin, seq);
         }
+        let mut new = Vec::new();
         for event in EventHeaders(units.0) {
             self.dots += u32::from(event.is_live());
             self.tombstones += u32::from(event.has_counted_tombstone());
             self.overwrites += u32::from(event.is_overwrite());
             self.heirs += u32::from(event.starts_heir_run());
             self.has_runs |= event.has_run();
-            self.raise(event.origin, event.seq);
+            self.raise_or_defer(event.origin, event.seq, &mut new);
         }
+        self.add_origins(new);
     }
 
     /// Subtracts the counts of `other`. Leaves `newest` unchanged, since it is only an upper bound.
@@ -150,8 +194,7 @@ impl Summary {
         self.overwrites += other.overwrites;
         self.heirs += other.heirs;
         self.has_runs |= other.has_runs;
-        for (origin, seq) in other.newest() {
-            self.raise(u64::from(*origin), *seq);
-        }
+        let newest = other.newest().iter();
+        self.raise_all(newest.map(|(origin, seq)| (u64::from(*origin), *seq)));
     }
 }
