@@ -1,5 +1,6 @@
 //! Tests of sync messages and of the saved format that goes with them.
 
+mod balancer;
 mod divergence;
 mod formats;
 mod model;

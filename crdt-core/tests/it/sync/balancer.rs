@@ -1,0 +1,79 @@
+//! A client that polls several servers, which have the same value but each its own memory of peers.
+
+use crdt_core::Causal;
+
+use super::{CLIENT, SERVER, Titles, write};
+use crate::support::random::{Random, seeds};
+use crate::support::{copy, empty, kernel_state, update};
+
+type Answer = fn(&mut Causal<Titles>, &str) -> Vec<u8>;
+
+fn write_large(value: &mut Causal<Titles>, key: u32) {
+    update(value, |map| map.insert(&key, &"x".repeat(5000)));
+}
+
+fn replicate(servers: &mut [Causal<Titles>], from: usize) {
+    let from = copy(&servers[from]);
+    for server in servers {
+        server.merge(&from).expect("the ids are distinct");
+    }
+}
+
+fn request(client: &mut Causal<Titles>, server: &mut Causal<Titles>, answer: Answer) -> Vec<u8> {
+    assert_eq!(server.receive(CLIENT, &client.sync_message(SERVER)), Ok(()));
+    answer(server, CLIENT)
+}
+
+#[test]
+fn a_client_keeps_receiving_behind_a_round_robin_balancer() {
+    let received = |answer: Answer| {
+        let (mut client, mut servers) = (empty(1), [empty(2), empty(3)]);
+        for key in 0..5 {
+            write_large(&mut servers[0], key);
+            replicate(&mut servers, 0);
+            for at in [0, 1, 0, 1] {
+                let response = request(&mut client, &mut servers[at], answer);
+                assert_eq!(client.receive(SERVER, &response), Ok(()));
+            }
+        }
+        client.view().len()
+    };
+    assert_eq!(received(Causal::sync_response), 5);
+    // Each server sends one large message, and never gets its acknowledgement.
+    assert_eq!(received(Causal::sync_message), 2);
+}
+
+#[test]
+fn a_client_catches_up_after_lost_responses_and_lagging_servers() {
+    for seed in seeds(60) {
+        let random = &mut Random::new(seed);
+        let mut client = Causal::new(random.id());
+        let count = 2 + random.index(3);
+        let mut servers = Vec::from_iter((0..count).map(|_| Causal::new(random.id())));
+        for key in 0..40 {
+            let at = random.index(count);
+            match random.below(6) {
+                0 => write_large(&mut servers[at], key),
+                1 => write_large(&mut client, key),
+                2 => write(&mut client, key),
+                3 => client = Causal::load(&client.save(), random.id()).expect("it is intact"),
+                _ => replicate(&mut servers, at),
+            }
+            let server = &mut servers[key as usize % count];
+            let response = request(&mut client, server, Causal::sync_response);
+            if random.percent(70) {
+                assert_eq!(client.receive(SERVER, &response), Ok(()), "seed {seed}");
+            }
+        }
+        for at in (0..count).cycle().take(3 * count) {
+            let response = request(&mut client, &mut servers[at], Causal::sync_response);
+            assert_eq!(client.receive(SERVER, &response), Ok(()), "seed {seed}");
+            replicate(&mut servers, at);
+        }
+        assert!(
+            kernel_state(&client) == kernel_state(&servers[0]),
+            "seed {seed}"
+        );
+        assert!(!client.needs_sync(SERVER), "seed {seed}");
+    }
+}
