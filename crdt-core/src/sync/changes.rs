@@ -17,10 +17,10 @@
 use alloc::vec::Vec;
 
 use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
-use dd_crdt_kernel::{Limits, MAX_ITEMS, Unit};
+use dd_crdt_kernel::{Limits, Unit};
 
 use crate::context_index::{ContextIndex, heap_bytes};
-use crate::delta::check_unit;
+use crate::delta::{check_unit, is_too_large};
 use crate::{Context, ReplicaId};
 
 /// Maximum heap size in bytes of the implied entries of one message, beyond one copy of the
@@ -38,9 +38,7 @@ impl Changes {
     /// Encodes the changes for a receiver that knows the sender's `context`. Returns `None` if they
     /// are too many to decode at once.
     pub(super) fn encode(mut self, context: &Context) -> Option<Vec<u8>> {
-        let tombstones = self.unit.tombstones.iter();
-        let removed: usize = tombstones.map(|(_, it)| 1 + it.cuts.len()).sum();
-        if self.unit.adds.len() + removed > MAX_ITEMS {
+        if is_too_large(&self.unit) {
             return None;
         }
         let index = ContextIndex::new(context);

@@ -237,7 +237,34 @@ fn encoding_in_parts_of_weight_zero_keeps_every_key() {
 }
 
 mod slow {
+    use crdt_core::kernel::MAX_ITEMS;
+    use crdt_core::{Context, Delta};
+
     use super::*;
+
+    #[test]
+    fn a_delta_knows_when_it_is_too_large_to_load() {
+        let mut set = empty::<OrSet<u32>>(1);
+        // The tombstone takes the place of its element.
+        update(&mut set, |set| {
+            (0..MAX_ITEMS as u32).for_each(|n| _ = set.insert(&n));
+            set.remove(&7);
+        });
+        let all = |set: &Causal<_>| {
+            set.delta_since(&Context::new())
+                .expect("nothing is collected")
+        };
+        assert!(!all(&set).is_too_large());
+
+        update(&mut set, |set| set.insert(&u32::MAX));
+        let delta: Delta<OrSet<u32>> = all(&set);
+        assert!(delta.is_too_large());
+        let error = Delta::<OrSet<u32>>::load(&delta.encode()).expect_err("it is too large");
+        assert!(error.to_string().contains("whole value"), "{error}");
+        let mut other = empty::<OrSet<u32>>(2);
+        assert_eq!(other.merge_encoded(&set.encode()), Ok(()));
+        assert_eq!(other.view().len(), MAX_ITEMS);
+    }
 
     #[test]
     fn a_large_set_matches_the_model() {
