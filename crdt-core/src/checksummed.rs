@@ -1,8 +1,8 @@
-//! The envelope of saved values and sync messages.
+//! The envelope of saved values, their records of changes, and sync messages.
 //!
 //! ```text
 //! envelope = kind version type contents checksum
-//! kind     = 'S' for a saved value, 'M' for a sync message
+//! kind     = 'S' for a saved value, 'R' for a record, 'M' for a sync message
 //! type     = the low 4 bytes of the hash of the value's shape
 //! checksum = the hash of all bytes before it
 //! hash     = SipHash-1-3 with a key of zeros, as 8 little-endian bytes
@@ -27,6 +27,7 @@ const VERSION: u8 = 1;
 #[repr(u8)]
 pub(crate) enum Kind {
     Saved = b'S',
+    Record = b'R',
     Message = b'M',
 }
 
@@ -49,7 +50,11 @@ impl Kind {
         };
         let [kind, version] = r.array()?;
         if kind != self as u8 {
-            return Err(DecodeError::Invalid("a saved value in place of a sync message").into());
+            let error = match self {
+                Self::Message => "a saved value in place of a sync message",
+                Self::Saved | Self::Record => "a whole file or a message in place of a record",
+            };
+            return Err(DecodeError::Invalid(error).into());
         }
         if version != VERSION {
             return Err(LoadError::Format(version));

@@ -11,12 +11,13 @@ use clap::builder::PossibleValuesParser;
 use dd_processes::cargo::{self, Profile, root};
 
 /// The modules of `dd-testkit/fuzz` that are targets.
-const TARGETS: [&str; 9] = [
+const TARGETS: [&str; 10] = [
     "frames",
     "membership",
     "data_file",
     "values",
     "sync_messages",
+    "saved_changes",
     "resp",
     "commands",
     "rdb",

@@ -176,6 +176,20 @@ impl DotStore {
         root.events.len() + root.below.heap_bytes + self.atomic_groups.heap_bytes()
     }
 
+    /// Returns the number of events at and above `path`, and the size of their tombstones in bytes.
+    /// A change there has to read all of them.
+    pub fn events_on(&self, path: &[Name]) -> (usize, usize) {
+        let lookup = self.lookup(path);
+        let (mut count, mut tombstone_bytes) = (0, 0);
+        for event in lookup.nodes().flat_map(|node| Events(node.events)) {
+            count += 1;
+            if let Some(Removal::Packed(bytes) | Removal::Heir(bytes)) = event.removal {
+                tombstone_bytes += bytes.len();
+            }
+        }
+        (count, tombstone_bytes)
+    }
+
     /// Returns the number of live dots, in O(1).
     pub fn dot_count(&self) -> usize {
         let subtree = &self.root.subtree;

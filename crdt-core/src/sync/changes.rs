@@ -5,14 +5,16 @@
 //! events as that context, and would otherwise grow by 20 bytes with each of them.
 //!
 //! ```text
-//! changes = base origins unit implied*
+//! changes = base events
 //! base    = context: the events that the receiver must already have
+//! events  = origins unit implied*
 //! origins = positions, count id*: the unit's list of origins
 //! unit    = the encoded unit after its list of origins
 //! implied = positions, for each tombstone: the entries to add to the events that it saw
 //! ```
 //!
-//! [`crate::context_index`] defines `context` and `positions`.
+//! [`crate::context_index`] defines `context` and `positions`. The records of a saved file have
+//! `events` too, so their encoding and limits must stay readable.
 
 use alloc::vec::Vec;
 
@@ -37,39 +39,11 @@ pub(super) struct Changes {
 impl Changes {
     /// Encodes the changes for a receiver that knows the sender's `context`. Returns `None` if they
     /// are too many to decode at once.
-    pub(super) fn encode(mut self, context: &Context) -> Option<Vec<u8>> {
-        if is_too_large(&self.unit) {
-            return None;
-        }
+    pub(super) fn encode(self, context: &Context) -> Option<Vec<u8>> {
         let index = ContextIndex::new(context);
-        let mut implied = Writer::new();
-        let mut budget = MAX_IMPLIED_BYTES + heap_bytes(context);
-        for (_, tombstone) in &mut self.unit.tombstones {
-            let mut positions = Vec::new();
-            if let Some(left) = budget.checked_sub(heap_bytes(&tombstone.seen)) {
-                budget = left;
-                positions = take_implied(&mut tombstone.seen, &index);
-            }
-            ContextIndex::encode_positions(&positions, &mut implied);
-        }
-        let mut unit = Writer::new();
-        self.unit.encode(&mut unit);
-        let mut unit = Reader::new(unit.written());
-        let mut known = Vec::new();
-        let mut unknown = Vec::new();
-        for id in decode_ids(&mut unit).ok()? {
-            match index.find(id) {
-                Some((at, _)) => known.push(at),
-                None => unknown.push(id),
-            }
-        }
-
         let mut w = Writer::new();
         index.encode_context(&self.base, &mut w);
-        ContextIndex::encode_positions(&known, &mut w);
-        encode_ids(&unknown, &mut w);
-        w.raw(unit.rest());
-        w.raw(implied.written());
+        encode_events(self.unit, &index, &mut w)?;
         Some(w.finish())
     }
 
@@ -78,31 +52,79 @@ impl Changes {
         let index = ContextIndex::new(context);
         let mut r = Reader::new(bytes);
         let base = index.decode_context(&mut r)?;
-        let known = index.decode_positions(&mut r)?;
-        let mut origins = decode_ids(&mut r)?;
-        origins.extend(known.into_iter().map(|(id, _)| id));
-        origins.sort_unstable();
-        let mut rest = Writer::new();
-        encode_ids(&origins, &mut rest);
-        rest.raw(r.rest());
-
-        let mut r = Reader::new(rest.written());
-        let mut unit = Unit::decode(&mut r, &Limits::default())?;
-        let mut budget = MAX_IMPLIED_BYTES + heap_bytes(context);
-        for (_, tombstone) in &mut unit.tombstones {
-            let implied = index.decode_part(&mut r)?;
-            budget = budget
-                .checked_sub(heap_bytes(&implied))
-                .ok_or(DecodeError::Limit("replica ids in tombstones"))?;
-            tombstone.seen.union(&implied);
-        }
-        r.finish()?;
-        check_unit(&unit)?;
+        let unit = decode_events(r, &index)?;
         if !unit.dots().all(|dot| context.contains(dot)) {
             return Err(DecodeError::Invalid("an event outside of the context"));
         }
         Ok(Self { base, unit })
     }
+}
+
+/// Encodes `unit` for a reader that has the context of `index`. Returns `None` if it is too large
+/// to decode.
+pub(crate) fn encode_events(
+    mut unit: Unit,
+    index: &ContextIndex<'_>,
+    w: &mut Writer,
+) -> Option<()> {
+    if is_too_large(&unit) {
+        return None;
+    }
+    let mut implied = Writer::new();
+    let mut budget = MAX_IMPLIED_BYTES + heap_bytes(index.context);
+    for (_, tombstone) in &mut unit.tombstones {
+        let mut positions = Vec::new();
+        if let Some(left) = budget.checked_sub(heap_bytes(&tombstone.seen)) {
+            budget = left;
+            positions = take_implied(&mut tombstone.seen, index);
+        }
+        ContextIndex::encode_positions(&positions, &mut implied);
+    }
+    let mut encoded = Writer::new();
+    unit.encode(&mut encoded);
+    let mut encoded = Reader::new(encoded.written());
+    let mut known = Vec::new();
+    let mut unknown = Vec::new();
+    for id in decode_ids(&mut encoded).ok()? {
+        match index.find(id) {
+            Some((at, _)) => known.push(at),
+            None => unknown.push(id),
+        }
+    }
+
+    ContextIndex::encode_positions(&known, w);
+    encode_ids(&unknown, w);
+    w.raw(encoded.rest());
+    w.raw(implied.written());
+    Some(())
+}
+
+/// Decodes the output of [`encode_events`], which must be all that is left in `r`.
+pub(crate) fn decode_events(
+    mut r: Reader<'_>,
+    index: &ContextIndex<'_>,
+) -> Result<Unit, DecodeError> {
+    let known = index.decode_positions(&mut r)?;
+    let mut origins = decode_ids(&mut r)?;
+    origins.extend(known.into_iter().map(|(id, _)| id));
+    origins.sort_unstable();
+    let mut rest = Writer::new();
+    encode_ids(&origins, &mut rest);
+    rest.raw(r.rest());
+
+    let mut r = Reader::new(rest.written());
+    let mut unit = Unit::decode(&mut r, &Limits::default())?;
+    let mut budget = MAX_IMPLIED_BYTES + heap_bytes(index.context);
+    for (_, tombstone) in &mut unit.tombstones {
+        let implied = index.decode_part(&mut r)?;
+        budget = budget
+            .checked_sub(heap_bytes(&implied))
+            .ok_or(DecodeError::Limit("replica ids in tombstones"))?;
+        tombstone.seen.union(&implied);
+    }
+    r.finish()?;
+    check_unit(&unit)?;
+    Ok(unit)
 }
 
 /// Removes the entries of `seen` that equal those of `index`, and returns their positions.

@@ -3,6 +3,7 @@
 
 pub(crate) mod any;
 pub(crate) mod catching_up;
+pub(crate) mod file;
 pub(crate) mod oracle;
 pub(crate) mod random;
 pub(crate) mod subject;

@@ -14,6 +14,7 @@ mod membership;
 mod pieces;
 mod rdb;
 mod resp;
+mod saved_changes;
 mod sync_messages;
 mod users;
 mod values;
@@ -42,7 +43,8 @@ static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let name = env::var("DD_FUZZ_TARGET").expect("DD_FUZZ_TARGET names the target");
     select!(
         name.as_str();
-        frames, membership, data_file, values, sync_messages, resp, commands, rdb, users
+        frames, membership, data_file, values, sync_messages, saved_changes, resp, commands, rdb,
+        users
     )
 });
 

@@ -11,15 +11,15 @@ use crate::values::{check, edit, edited, for_each_type};
 
 const PEER: &str = "peer";
 /// The bytes that name the type, after the kind and the version.
-const TYPE: std::ops::Range<usize> = 2..6;
+pub(crate) const TYPE: std::ops::Range<usize> = 2..6;
 /// Number of round trips after which two replicas must have fallen silent.
 const MAX_ROUNDS: usize = 12;
 
-fn with_checksum(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn with_checksum(bytes: &[u8]) -> Vec<u8> {
     [bytes, &SipHasher13::new().hash(bytes).to_le_bytes()].concat()
 }
 
-fn without_checksum(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn without_checksum(bytes: &[u8]) -> Vec<u8> {
     bytes[..bytes.len() - 8].to_vec()
 }
 

@@ -3,6 +3,7 @@
 mod balancer;
 mod divergence;
 mod formats;
+mod journal;
 mod model;
 mod peers;
 mod traffic;

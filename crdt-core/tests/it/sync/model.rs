@@ -1,15 +1,19 @@
-//! Runs the README's recipe on a faulty network, and compares each device with the specification.
+//! Runs the recipe with a faulty network and disks, and compares each device with the
+//! specification.
 //!
-//! Three devices use sync messages. A fourth only uses `encode`, deltas and whole merges.
+//! Three devices use sync messages and `save_changes`, and are sometimes rolled back to `save`. A
+//! fourth only uses `encode`, deltas and whole merges.
 
 use crdt_core::limits::MAX_TOMBSTONES;
-use crdt_core::{Causal, Context, Delta, LoadError, OrMap, SyncError, Timestamp};
+use crdt_core::{Causal, Context, Delta, FileWrite, LoadError, OrMap, SyncError, Timestamp};
 use proptest::strategy::{BoxedStrategy, Strategy, ValueTree};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 
+use crate::support::file::{perform, store};
 use crate::support::oracle::Oracle;
 use crate::support::random::{Random, seeds};
-use crate::support::subject::{Profile, Subject};
+use crate::support::subject::{Profile, Reading, Subject};
+use crate::support::{kernel_state, replica, update};
 
 type Book = OrMap<String, Profile>;
 
@@ -17,6 +21,8 @@ const NAMES: [&str; 4] = ["server", "phone", "laptop", "old"];
 /// The device that has no sync messages.
 const OLD: usize = 3;
 const STEPS: usize = 300;
+/// A key that no operation uses. Its tags make the value large enough to be worth appending to.
+const BALLAST: &str = "ballast";
 
 struct Device {
     book: Causal<Book>,
@@ -44,6 +50,9 @@ struct World {
     network: Vec<Packet>,
     /// Whether devices call `forget`, which forces whole transfers. It is not safe with restores.
     forgets: bool,
+    has_disk_faults: bool,
+    appends: usize,
+    torn_appends: usize,
 }
 
 impl World {
@@ -75,6 +84,9 @@ impl World {
             devices,
             links,
             network: Vec::new(),
+            has_disk_faults: true,
+            appends: 0,
+            torn_appends: 0,
         }
     }
 
@@ -97,6 +109,10 @@ impl World {
             }
             21..24 => self.catch_up(OLD, at),
             24..27 => self.catch_up(at, OLD),
+            27..28 if at != OLD => {
+                self.devices[at].file = self.devices[at].book.save();
+                self.start(at);
+            }
             27..50 => self.send(at),
             _ => self.deliver_badly(),
         }
@@ -120,6 +136,11 @@ impl World {
             .perform(book.replica(), book.context(), clock, [Book::intent(&op)]);
         let done = book.update_at(Timestamp::from_bits(clock), |edit| Book::apply(edit, &op));
         let delta = done.expect("within the limits").delta;
+        if !book.view().contains_key(BALLAST) {
+            update(book, |book| {
+                (0..60).for_each(|n| _ = book.entry(BALLAST).tags().insert(&format!("{n:40}")));
+            });
+        }
         self.check_and_save(at);
         // A lone delta leaves gaps in the server's context.
         if at == OLD && self.random.percent(50) && self.devices[0].book.apply(&delta).is_ok() {
@@ -141,21 +162,59 @@ impl World {
     }
 
     fn check_and_save(&mut self, at: usize) {
-        let Device {
-            book,
-            file,
-            promised,
-            ..
-        } = &mut self.devices[at];
+        let Device { book, promised, .. } = &self.devices[at];
         assert!(promised.is_subset(book.context()), "seed {}", self.seed);
-        promised.clone_from(book.context());
         let expected = Book::expected(&self.oracle.live(book.context()), 0);
-        assert_eq!(Book::read(book.view()), expected, "seed {}", self.seed);
-        *file = if at == OLD {
-            book.encode()
-        } else {
-            book.save()
+        let mut found = Book::read(book.view());
+        if let Reading::Map(entries) = &mut found {
+            entries.remove(BALLAST);
+        }
+        assert_eq!(found, expected, "seed {}", self.seed);
+
+        let device = &mut self.devices[at];
+        if at == OLD {
+            device.file = device.book.encode();
+        } else if !self.save_changes(at) {
+            return self.start(at);
+        }
+        let device = &mut self.devices[at];
+        device.promised.clone_from(device.book.context());
+    }
+
+    /// Returns `false` if the device has crashed.
+    fn save_changes(&mut self, at: usize) -> bool {
+        let Device { book, file, .. } = &mut self.devices[at];
+        let Some(write) = book.save_changes() else {
+            return true;
         };
+        let stored = |file: &[u8]| {
+            let loaded = Causal::<Book>::load(file, replica(1));
+            kernel_state(&loaded.unwrap_or_else(|error| panic!("seed {}: {error}", self.seed)))
+        };
+        let is_append = matches!(write, FileWrite::Append { .. });
+        self.appends += usize::from(is_append);
+        if !self.has_disk_faults || self.random.percent(94) {
+            perform(&write, file);
+            book.mark_saved(&write);
+        } else {
+            if let FileWrite::Append { bytes, .. } = &write {
+                let before = stored(file);
+                for len in 0..bytes.len() {
+                    let torn = [file, &bytes[..len]].concat();
+                    assert!(stored(&torn) == before, "seed {}: {len}", self.seed);
+                }
+                file.extend(&bytes[..self.random.index(bytes.len())]);
+                file.extend(vec![0; self.random.index(2) * 100]);
+                self.torn_appends += 1;
+            }
+            if self.random.percent(60) {
+                return false;
+            }
+            // The write has only failed.
+            store(book, file);
+        }
+        assert!(stored(file) == kernel_state(book), "seed {}", self.seed);
+        true
     }
 
     /// Syncs through the calls of 0.1.4.
@@ -178,7 +237,6 @@ impl World {
         for &(from, to) in &self.links {
             if from == at && device.book.needs_sync(NAMES[to]) {
                 let bytes = device.book.sync_message(NAMES[to]);
-                device.file = device.book.save();
                 self.network.push(Packet { from, to, bytes });
             }
         }
@@ -232,15 +290,21 @@ mod slow {
 
     #[test]
     fn devices_match_the_specification_converge_and_fall_silent() {
+        let (mut appends, mut torn_appends) = (0, 0);
         for seed in seeds(40) {
             let mut world = World::new(seed);
             (0..STEPS).for_each(|_| world.step());
+            world.has_disk_faults = false;
             world.catch_up(OLD, 0);
             world.settle();
             world.catch_up(0, OLD);
             for device in &world.devices {
                 assert_eq!(device.promised, world.devices[0].promised, "seed {seed}");
             }
+            appends += world.appends;
+            torn_appends += world.torn_appends;
         }
+        println!("{appends} appends, of which {torn_appends} were torn at every byte");
+        assert!(torn_appends > 0);
     }
 }
