@@ -1,0 +1,166 @@
+//! What the recipe protects against.
+
+use std::fs;
+use std::path::PathBuf;
+
+use tempfile::TempDir;
+
+use crate::device::{Device, Result, Role};
+use crate::{Network, SERVER};
+
+struct Files(TempDir);
+
+impl Files {
+    fn new() -> Result<Self> {
+        Ok(Self(tempfile::tempdir()?))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn start(&self, name: &str) -> Result<Device> {
+        let role = if name == SERVER {
+            Role::Server
+        } else {
+            Role::Client
+        };
+        Device::start(&self.path(name), role)
+    }
+
+    /// Starts a device with enough notes that the next one is appended to its file.
+    fn start_with_notes(&self, name: &str) -> Result<Device> {
+        let mut device = self.start(name)?;
+        let fill = |notes: &mut crdt_core::LwwMapEdit<'_, String, String>| {
+            (1..NOTES).for_each(|n| notes.insert(&n.to_string(), "text"));
+        };
+        device.notes.update(fill)?;
+        device.write("0", "text")?;
+        Ok(device)
+    }
+}
+
+const NOTES: usize = 100;
+
+fn count(device: &Device) -> usize {
+    device.notes.view().len()
+}
+
+#[test]
+fn the_devices_keep_all_notes() -> Result {
+    crate::main()
+}
+
+#[test]
+fn a_second_window_cannot_open_the_file() -> Result {
+    let files = Files::new()?;
+    let mut first = files.start("laptop")?;
+    // This replaces the file, which must not release the lock.
+    first.write("work", "send the report")?;
+    let error = files.start("laptop").err().ok_or("it opened twice")?;
+    assert!(error.to_string().contains("already open"), "{error}");
+    drop(first);
+    assert_eq!(count(&files.start("laptop")?), 1);
+    Ok(())
+}
+
+#[test]
+fn two_replicas_of_one_device_both_get_edits() -> Result {
+    let (files, mut network) = (Files::new()?, Network::default());
+    let mut server = files.start(SERVER)?;
+    let mut windows = [files.start("one")?, files.start("other")?];
+    let mut connected = Vec::new();
+    for window in &mut windows {
+        connected.push((network.connect("laptop", window, &mut server)?, window));
+    }
+    for notes in 1..=5 {
+        network.settle(&mut server, &mut connected)?;
+        server.write(&notes.to_string(), "text")?;
+        network.settle(&mut server, &mut connected)?;
+        assert!(connected.iter().all(|(_, window)| count(window) == notes));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_reconnect_repairs_a_restored_server() -> Result {
+    let (files, mut network) = (Files::new()?, Network::default());
+    let (mut server, mut phone) = (files.start(SERVER)?, files.start("phone")?);
+    network.sync(&mut server, [("phone", &mut phone)])?;
+    let backup = fs::read(files.path(SERVER))?;
+    phone.write("shopping", "milk")?;
+    network.sync(&mut server, [("phone", &mut phone)])?;
+    drop(server);
+    fs::write(files.path(SERVER), backup)?;
+    server = files.start(SERVER)?;
+    assert_eq!(phone.poll(SERVER)?, None, "the phone can't know");
+
+    let (_, mut request) = phone.connect(SERVER)?;
+    for _ in 0..3 {
+        phone.receive(SERVER, &server.respond("phone", &request)?)?;
+        request = phone.message(SERVER)?;
+        if phone.poll(SERVER)?.is_none() {
+            break;
+        }
+    }
+    assert_eq!(count(&server), 1);
+    Ok(())
+}
+
+#[test]
+fn nothing_is_sent_until_it_is_on_the_disk() -> Result {
+    let files = Files::new()?;
+    let (mut server, mut phone) = (files.start_with_notes(SERVER)?, files.start("phone")?);
+    Network::default().sync(&mut server, [("phone", &mut phone)])?;
+    phone.write("shopping", "milk")?;
+    // No write to a directory succeeds.
+    fs::remove_file(files.path(SERVER))?;
+    fs::create_dir(files.path(SERVER))?;
+    assert!(server.respond("phone", &phone.message(SERVER)?).is_err());
+    assert!(server.poll("phone").is_err() && server.connect("laptop").is_err());
+
+    fs::remove_dir(files.path(SERVER))?;
+    assert!(server.poll("phone")?.is_some());
+    drop(server);
+    assert_eq!(count(&files.start(SERVER)?), NOTES + 1);
+    Ok(())
+}
+
+#[test]
+fn a_crash_during_an_append_only_loses_that_edit() -> Result {
+    let files = Files::new()?;
+    let mut phone = files.start_with_notes("phone")?;
+    let before = fs::read(files.path("phone"))?;
+    phone.write("lost", "text")?;
+    drop(phone);
+    let after = fs::read(files.path("phone"))?;
+    assert!(after.starts_with(&before));
+    fs::write(files.path("phone"), &after[..after.len() - 20])?;
+
+    files.start("phone")?.write("kept", "text")?;
+    let phone = files.start("phone")?;
+    assert_eq!(count(&phone), NOTES + 1);
+    assert!(phone.notes.view().contains_key("kept"));
+    Ok(())
+}
+
+#[test]
+fn a_file_that_was_swapped_meanwhile_is_not_appended_to() -> Result {
+    let files = Files::new()?;
+    let mut phone = files.start_with_notes("phone")?;
+    fs::write(files.path("phone"), phone.notes.encode())?;
+    assert!(phone.write("shopping", "milk").is_err());
+    phone.poll(SERVER)?;
+    drop(phone);
+    assert_eq!(count(&files.start("phone")?), NOTES + 1);
+    Ok(())
+}
+
+#[test]
+fn a_file_of_another_version_stays_in_place() -> Result {
+    let files = Files::new()?;
+    fs::write(files.path("phone"), b"\x09later")?;
+    assert!(files.start("phone").is_err());
+    assert_eq!(fs::read(files.path("phone"))?, b"\x09later");
+    Ok(())
+}
