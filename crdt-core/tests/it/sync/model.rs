@@ -12,7 +12,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use crate::support::file::{perform, store};
 use crate::support::oracle::Oracle;
 use crate::support::random::{Random, seeds};
-use crate::support::subject::{Profile, Reading, Subject};
+use crate::support::subject::{MapOp, Profile, Reading, Subject};
 use crate::support::{kernel_state, replica, update};
 
 type Book = OrMap<String, Profile>;
@@ -132,6 +132,10 @@ impl World {
             .current();
         let clock = self.random.below(20);
         let book = &mut self.devices[at].book;
+        // The specification does not know the ballast, and would have no event for this.
+        if matches!(op, MapOp::Clear) && self.oracle.live(book.context()).is_empty() {
+            return;
+        }
         self.oracle
             .perform(book.replica(), book.context(), clock, [Book::intent(&op)]);
         let done = book.update_at(Timestamp::from_bits(clock), |edit| Book::apply(edit, &op));
