@@ -155,24 +155,6 @@ fn large_values() -> Result {
     Ok(())
 }
 
-/// Measures the worst growth: tombstones that are never collected, and that each list all ids.
-fn resets() -> Result {
-    let mut counter = Causal::<PnCounter>::new(id(0));
-    for start in 1..=STARTS {
-        counter = counter.fork(id(start))?;
-        counter.update(|counter| (counter.reset(), counter.add(1)))?;
-    }
-    let saved = counter.save();
-    let start = Instant::now();
-    Causal::<PnCounter>::load(&saved, id(0))?;
-    let time = start.elapsed();
-    println!(
-        "A counter that 900 starts reset: {} B, loaded in {time:.0?}",
-        saved.len()
-    );
-    Ok(())
-}
-
 fn faults() -> Result {
     let mut pair = book(10)?;
     let backup = pair.client.save();
@@ -236,6 +218,5 @@ fn main() -> Result {
     edits()?;
     large_values()?;
     faults()?;
-    items()?;
-    resets()
+    items()
 }
