@@ -11,7 +11,8 @@
 //!
 //! A frame is *torn* if the file ends within it. The hash keeps a damaged length from looking like
 //! that. After a power failure, a file can also have its new length, with zeros in place of its
-//! last bytes. No intact file ends with a zero, so we ignore those.
+//! last bytes. No intact file ends with a zero, so we ignore those. Only one append is in flight at
+//! a time, so zeros beyond the end of a torn frame are damage.
 
 use alloc::vec::Vec;
 
@@ -26,9 +27,17 @@ const HEAD_LEN: usize = 10;
 /// The size of the envelope's checksum and the last byte.
 pub(super) const TRAILER_LEN: usize = 9;
 
-/// Returns `true` if `bytes` begin with a frame, and not with one of the other formats.
-pub(super) fn begins(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&KIND)
+/// Returns `true` if `file` begins with a frame, even one whose first byte is damaged. That would
+/// otherwise look like the format of a later version.
+pub(super) fn begins(file: &[u8]) -> bool {
+    match file.split_first_chunk::<HEAD_LEN>() {
+        _ if matches!(file.first(), Some(&(KIND | 0))) => true,
+        Some((&(mut head), rest)) => {
+            head[0] = KIND;
+            rest.starts_with(&short_hash(&head))
+        }
+        None => false,
+    }
 }
 
 pub(super) fn wrap(envelope: &[u8]) -> Vec<u8> {
@@ -41,6 +50,7 @@ pub(super) fn wrap(envelope: &[u8]) -> Vec<u8> {
 pub(super) struct Frames<'a> {
     /// The file, without the zeros at its end.
     file: &'a [u8],
+    zeros: usize,
     offset: usize,
 }
 
@@ -49,6 +59,7 @@ impl<'a> Frames<'a> {
         let zeros = file.iter().rev().take_while(|byte| **byte == 0).count();
         Self {
             file: &file[..file.len() - zeros],
+            zeros,
             offset: 0,
         }
     }
@@ -61,7 +72,7 @@ impl<'a> Frames<'a> {
     /// Returns the next envelope, or `None` at the end of the file or at a torn frame.
     pub(super) fn next(&mut self) -> Result<Option<&'a [u8]>, LoadError> {
         let rest = &self.file[self.offset..];
-        if !rest.is_empty() && !begins(rest) {
+        if rest.first().is_some_and(|kind| *kind != KIND) {
             return Err(LoadError::Checksum);
         }
         let Some((head, rest)) = rest.split_first_chunk::<HEAD_LEN>() else {
@@ -83,8 +94,8 @@ impl<'a> Frames<'a> {
                 self.offset = self.file.len() - rest.len();
                 Ok(Some(envelope))
             }
-            Some((_, [_, ..])) => Err(LoadError::Checksum),
-            Some((_, [])) | None => Ok(None),
+            Some((_, [])) | None if rest.len() + self.zeros <= length.saturating_add(1) => Ok(None),
+            _ => Err(LoadError::Checksum),
         }
     }
 }

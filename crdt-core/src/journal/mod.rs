@@ -14,17 +14,20 @@ mod record;
 
 use alloc::vec::Vec;
 
+use dd_crdt_encoding::codec::Writer;
 use dd_crdt_kernel::DotStore;
 
 use self::cost::Cost;
 use self::frame::Frames;
-use self::record::{ContextHash, Replay};
-use crate::Context;
+use self::record::{ContextHash, Record, Replay};
 use crate::checksummed::Kind;
+use crate::collection::Collector;
+use crate::context_index::ContextIndex;
 use crate::saved_format::LoadError;
 use crate::sync::Peers;
 use crate::types::shape::Shape;
 use crate::untyped::Untyped;
+use crate::{Context, VersionVector};
 
 /// The write that brings a value's file up to date. See
 /// [`Causal::save_changes`](crate::Causal::save_changes).
@@ -34,7 +37,8 @@ pub enum FileWrite {
     /// Add `bytes` to the end of the file.
     Append {
         /// The length that the file must have. If it has another, it is not the file that the value
-        /// was loaded from or last saved to, so treat this write as failed.
+        /// was loaded from or last saved to, so don't append. Keep a copy of the file or merge it,
+        /// because the next write replaces it.
         offset: u64,
         /// One record of changes.
         bytes: Vec<u8>,
@@ -74,11 +78,13 @@ struct End {
     offset: u64,
     context_hash: ContextHash,
     cost: Cost,
+    floor: VersionVector,
+    collector: Collector,
     /// The number of sync messages that had arrived at the latest write.
     received: u64,
-    /// Whether the file says that a peer has all of its events. Without that, the next start would
-    /// send them again.
-    is_confirmed: bool,
+    /// `None` if the file says that a peer has all of its events. Without that, the next start
+    /// would send them again. Otherwise, the number of messages that are known not to confirm them.
+    unconfirmed: Option<u64>,
 }
 
 impl Journal {
@@ -102,14 +108,27 @@ impl Journal {
             // Any part of that write may have reached the file.
             self.file = None;
         }
-        let file = self.file.as_ref();
-        if file.is_some_and(|file| file.is_current(value.store.context(), peers)) {
+        let ours = value.store.context();
+        if let Some(file) = &mut self.file
+            && file.context == *ours
+            // A confirmation only saves traffic, so it is not worth changing the file's format.
+            && !file.end.as_mut().is_some_and(|end| end.poll_confirmation(ours, peers))
+        {
             return None;
         }
+        let file = self.file.as_ref();
         let appended = file.and_then(|file| file.append(value, peers, shape));
         let (write, end) = appended.unwrap_or_else(|| {
             let bytes = frame::wrap(&save());
-            let end = End::of_saved_value(bytes.len(), &value.store, peers);
+            let cost = Cost::of_saved_value(bytes.len(), &value.store);
+            let end = End::new(
+                bytes.len() as u64,
+                ContextHash::of(ours),
+                cost,
+                value,
+                peers,
+                0,
+            );
             (FileWrite::Replace(bytes), end)
         });
         *self = Self::of(value, Some(end));
@@ -142,13 +161,6 @@ impl Journal {
 }
 
 impl File {
-    fn is_current(&self, ours: &Context, peers: &Peers) -> bool {
-        // A confirmation only saves traffic, so it is not worth replacing a file that we loaded.
-        let lacks_confirmation =
-            |end: &End| !end.is_confirmed && peers.has_confirmed(ours, end.received);
-        self.context == *ours && !self.end.as_ref().is_some_and(lacks_confirmation)
-    }
-
     /// Returns the record that brings the file up to date, unless it has to be replaced.
     fn append(&self, value: &Untyped, peers: &Peers, shape: &Shape) -> Option<(FileWrite, End)> {
         let end = self.end.as_ref()?;
@@ -162,45 +174,79 @@ impl File {
         if cost.is_excessive(&value.store) {
             return None;
         }
-        let body = record::encode(end.context_hash, base, &entries, unit, |w| {
-            peers.encode_since(end.received, ours, w);
-        })?;
+        let mut record = Record {
+            entries: &entries,
+            floor: value.store.floor().beyond(&end.floor),
+            collector: Writer::new(),
+            peers: Writer::new(),
+            unit,
+        };
+        let index = ContextIndex::new(ours);
+        if !value.collector.has_generations_of(&end.collector) {
+            value.collector.encode(&index, &mut record.collector);
+        }
+        peers.encode_since(end.received, &index, &mut record.peers);
+        let body = record.encode(base, end.context_hash)?;
         let bytes = frame::wrap(&Kind::Record.wrap(shape, |w| w.raw(&body)));
         cost = cost.with_bytes(bytes.len());
         if cost.is_excessive(&value.store) {
             return None;
         }
-        let offset = end.offset;
-        let end = End {
-            offset: offset + bytes.len() as u64,
-            context_hash: end.context_hash.with(base, &entries),
+        let (offset, hash) = (end.offset, end.context_hash.with(base, &entries));
+        let end = End::new(
+            offset + bytes.len() as u64,
+            hash,
             cost,
-            received: peers.received(),
-            is_confirmed: peers.has_confirmed(ours, end.received),
-        };
+            value,
+            peers,
+            end.received,
+        );
         Some((FileWrite::Append { offset, bytes }, end))
     }
 }
 
 impl End {
-    /// Describes a file of `len` bytes that has no records yet.
-    fn of_saved_value(len: usize, store: &DotStore, peers: &Peers) -> Self {
+    /// Describes a file of `offset` bytes that holds `value` and `peers`. Only a message after the
+    /// first `since` can have confirmed it.
+    fn new(
+        offset: u64,
+        context_hash: ContextHash,
+        cost: Cost,
+        value: &Untyped,
+        peers: &Peers,
+        since: u64,
+    ) -> Self {
+        let received = peers.received();
+        let is_confirmed = peers.has_confirmed(value.store.context(), since);
         Self {
-            offset: len as u64,
-            context_hash: ContextHash::of(store.context()),
-            cost: Cost::of_saved_value(len, store),
-            received: peers.received(),
-            is_confirmed: peers.has_confirmed(store.context(), 0),
+            offset,
+            context_hash,
+            cost,
+            floor: value.store.floor().clone(),
+            collector: value.collector.clone(),
+            received,
+            unconfirmed: (!is_confirmed).then_some(received),
         }
+    }
+
+    /// Returns `true` if a peer has confirmed the context `ours` since the last call, and the file
+    /// has no such confirmation.
+    fn poll_confirmation(&mut self, ours: &Context, peers: &Peers) -> bool {
+        self.unconfirmed.as_mut().is_some_and(|checked| {
+            let since = core::mem::replace(checked, peers.received());
+            since < peers.received() && peers.has_confirmed(ours, since)
+        })
     }
 }
 
-/// Loads `file`, without a last record that a crash has torn. `decode` reads a whole value, which
-/// may also be all that the file has.
+/// Reads the output of `Causal::save` or `Causal::encode`.
+type Decode<'a> = &'a dyn Fn(&[u8]) -> Result<(Untyped, Peers), LoadError>;
+
+/// Loads `file`, without a last record that a crash has torn. It may also be a plain saved value.
 pub(crate) fn load(
     file: &[u8],
     shape: &Shape,
-    decode: &dyn Fn(&[u8]) -> Result<(Untyped, Peers), LoadError>,
+    decode: Decode<'_>,
 ) -> Result<(Untyped, Peers, Journal), LoadError> {
     if !frame::begins(file) {
         let (value, peers) = decode(file)?;
@@ -215,22 +261,26 @@ pub(crate) fn load(
     }
     let (mut value, mut peers) = decode(saved)?;
     let mut cost = Cost::of_saved_value(frames.offset(), &value.store);
-    let mut replay = Replay::new(&value.store, &peers);
-    let mut offset = frames.offset();
-    while let Some(envelope) = frames.next()? {
-        let unit = replay.apply(&mut value, Kind::Record.open(shape, envelope)?, offset)?;
+    let mut replay = Replay::new(&value.store);
+    let end = loop {
+        let offset = frames.offset();
+        let record = frames
+            .next()
+            .and_then(|envelope| envelope.map(|it| Kind::Record.open(shape, it)).transpose());
+        let unit = match record {
+            Ok(Some(record)) => replay.apply(&mut value, record, offset)?,
+            Ok(None) => break offset,
+            Err(LoadError::Checksum) => {
+                let offset = offset as u64;
+                return Err(LoadError::DamagedRecord { offset });
+            }
+            Err(error) => return Err(error),
+        };
         cost = cost.with_changes(&unit, &value.store);
         cost = cost.with_bytes(frames.offset() - offset);
-        offset = frames.offset();
-    }
-    let context_hash = replay.finish(&mut peers)?;
-    let end = (offset == file.len()).then(|| End {
-        offset: offset as u64,
-        context_hash,
-        cost,
-        received: peers.received(),
-        is_confirmed: peers.has_confirmed(value.store.context(), 0),
-    });
+    };
+    let hash = replay.finish(&mut value, &mut peers)?;
+    let end = (end == file.len()).then(|| End::new(end as u64, hash, cost, &value, &peers, 0));
     let journal = Journal::of(&value, end);
     Ok((value, peers, journal))
 }

@@ -1,16 +1,18 @@
 //! The contents of a record, inside its [envelope](crate::checksummed).
 //!
 //! ```text
-//! record  = base entries peers events
-//! base    = the hash of the file's context before this record, as 8 little-endian bytes
-//! entries = context: the entries that this record changes, without seals
-//! peers   = count (name state)*, each with a length: those heard from since the previous frame
-//! state   = as in a saved value, relative to the file's context after this record
-//! events  = origins unit implied*, as in the changes of a sync message
+//! record    = base entries floor collector peers events
+//! base      = the hash of the file's context before this record, as 8 little-endian bytes
+//! entries   = context: the entries that this record changes, without seals
+//! floor     = context: for each origin whose floor has risen, the events up to the new one
+//! collector = length, and its state unless that is unchanged
+//! peers     = count (name state)*, each with a length: those heard from since the previous frame
+//! state     = as in a saved value, relative to the file's context after this record
+//! events    = origins unit implied*, as in the changes of a sync message
 //! ```
 //!
-//! `entries` and `events` name replica ids by their [positions](crate::context_index) in the base
-//! context, so a record has a wrong meaning after any other. That is why it has the hash.
+//! `entries`, `floor` and `events` name replica ids by their [positions](crate::context_index) in
+//! the base context, so a record has a wrong meaning after any other. That is why it has the hash.
 //!
 //! The hash of a context is the wrapping sum of those of its entries, each of which is hashed as
 //! `Context::encode` writes it. A record therefore only has to hash the entries that it changes.
@@ -23,11 +25,12 @@ use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
 use dd_crdt_kernel::{DotStore, Unit};
 
 use crate::checksummed::hash;
+use crate::collection::{Collector, collect_below_floor};
 use crate::context_index::ContextIndex;
 use crate::saved_format::LoadError;
 use crate::sync::{MAX_SAVED_PEERS, Peers, decode_events, encode_events};
 use crate::untyped::Untyped;
-use crate::{Context, ReplicaId};
+use crate::{Context, Dot, ReplicaId, Seqs};
 
 #[derive(Clone, Copy)]
 pub(super) struct ContextHash(u64);
@@ -57,24 +60,38 @@ fn hash_entry(id: ReplicaId, entry: ContextEntry, w: &mut Writer) -> u64 {
     u64::from_le_bytes(hash(w.written()))
 }
 
-/// Encodes a record for a file with the context `base`. Returns `None` if it would not load.
-pub(super) fn encode(
-    base_hash: ContextHash,
-    base: &Context,
-    entries: &Context,
-    unit: Unit,
-    peers: impl FnOnce(&mut Writer),
-) -> Option<Vec<u8>> {
-    let index = ContextIndex::new(base);
-    let mut w = Writer::new();
-    w.raw(&base_hash.0.to_le_bytes());
-    index.encode_context(entries, &mut w);
-    peers(&mut w);
-    let start = w.len();
-    encode_events(unit, &index, &mut w)?;
-    // A whole value from a faulty peer can have what no delta may, such as one event at two paths.
-    decode_unit(Reader::new(&w.written()[start..]), &index, entries).ok()?;
-    Some(w.finish())
+/// What a record adds to a file.
+pub(super) struct Record<'a> {
+    pub(super) entries: &'a Context,
+    pub(super) floor: VersionVector,
+    /// The encoded state of the collector, or nothing.
+    pub(super) collector: Writer,
+    /// The encoded peers.
+    pub(super) peers: Writer,
+    pub(super) unit: Unit,
+}
+
+impl Record<'_> {
+    /// Encodes the record for a file with the context `base`. Returns `None` if it would not load.
+    pub(super) fn encode(self, base: &Context, base_hash: ContextHash) -> Option<Vec<u8>> {
+        let index = ContextIndex::new(base);
+        let mut floor = Context::new();
+        for (id, seq) in self.floor.iter() {
+            floor.set(id, Seqs::up_to(seq));
+        }
+        let mut w = Writer::new();
+        w.raw(&base_hash.0.to_le_bytes());
+        index.encode_context(self.entries, &mut w);
+        index.encode_context(&floor, &mut w);
+        w.bytes(self.collector.written());
+        w.raw(self.peers.written());
+        let start = w.len();
+        encode_events(self.unit, &index, &mut w)?;
+        // A whole value from a faulty peer can have what no delta may, such as one event at two
+        // paths.
+        decode_unit(Reader::new(&w.written()[start..]), &index, self.entries).ok()?;
+        Some(w.finish())
+    }
 }
 
 fn decode_unit(
@@ -92,24 +109,37 @@ fn decode_unit(
 /// Applies the records of a file to its saved value.
 pub(super) struct Replay<'a> {
     context_hash: ContextHash,
-    has_peers: bool,
-    /// The latest states of the latest peers, oldest first. Decoding one takes time for each
-    /// replica id, so we wait until we know that no later record replaces it.
-    peers: VecDeque<PeerState<'a>>,
+    has_collected: bool,
+    collector: Option<State<'a>>,
+    /// The names and states of the latest peers, oldest first.
+    peers: VecDeque<(&'a [u8], State<'a>)>,
 }
 
-struct PeerState<'a> {
-    name: &'a [u8],
+/// An encoded state. Decoding it takes time for each replica id, so we wait until we know that no
+/// later record replaces it.
+struct State<'a> {
     bytes: &'a [u8],
     /// The context that `bytes` are relative to.
     ours: Context,
 }
 
+impl State<'_> {
+    fn decode<R>(
+        &self,
+        decode: impl FnOnce(&ContextIndex<'_>, &mut Reader<'_>) -> Result<R, DecodeError>,
+    ) -> Result<R, DecodeError> {
+        let mut r = Reader::new(self.bytes);
+        let decoded = decode(&ContextIndex::new(&self.ours), &mut r)?;
+        r.finish().map(|()| decoded)
+    }
+}
+
 impl<'a> Replay<'a> {
-    pub(super) fn new(store: &DotStore, peers: &Peers) -> Self {
+    pub(super) fn new(store: &DotStore) -> Self {
         Self {
             context_hash: ContextHash::of(store.context()),
-            has_peers: !peers.is_empty(),
+            has_collected: false,
+            collector: None,
             peers: VecDeque::new(),
         }
     }
@@ -128,6 +158,8 @@ impl<'a> Replay<'a> {
         let base = value.store.context();
         let index = ContextIndex::new(base);
         let entries = index.decode_context(&mut r)?;
+        let collected = index.decode_context(&mut r)?;
+        let collector = r.bytes()?;
         let peers = (0..r.count()?).map(|_| Ok((r.bytes()?, r.bytes()?)));
         let peers = peers.collect::<Result<Vec<_>, DecodeError>>()?;
         let unit = decode_unit(r, &index, &entries)?;
@@ -135,31 +167,51 @@ impl<'a> Replay<'a> {
         if !entries.seals().is_empty() || !entries.iter().all(only_grows) {
             return Err(DecodeError::Invalid("context of a record").into());
         }
+        let mut floor = VersionVector::new();
+        for (id, seqs) in collected.iter() {
+            let dot = Dot::new(id, seqs.max());
+            if !base.contains(dot) && !entries.contains(dot) {
+                let error = "a collected tombstone outside of the context";
+                return Err(DecodeError::Invalid(error).into());
+            }
+            floor.raise(id, dot.seq);
+        }
 
         self.context_hash = self.context_hash.with(base, &entries);
         value.store.apply(&unit, &mut value.digest);
-        value.store.merge_context(&entries, &VersionVector::new());
+        value.store.merge_context(&entries, &floor);
+        self.has_collected |= !floor.is_empty();
+        let state = |bytes| State {
+            bytes,
+            ours: value.store.context().clone(),
+        };
+        if !collector.is_empty() {
+            self.collector = Some(state(collector));
+        }
         for (name, bytes) in peers {
-            self.peers.retain(|earlier| earlier.name != name);
+            self.peers.retain(|(earlier, _)| *earlier != name);
             if self.peers.len() == MAX_SAVED_PEERS {
                 self.peers.pop_front();
             }
-            let ours = value.store.context().clone();
-            self.peers.push_back(PeerState { name, bytes, ours });
-            self.has_peers = true;
+            self.peers.push_back((name, state(bytes)));
         }
-        // Records don't say what the writer collected. If we left all that to the next update, it
-        // would look like one large batch, of which even the newest tombstones are collected.
-        value.collect_while_loading(self.has_peers);
         Ok(unit)
     }
 
-    /// Adds the states of the records to `peers`, and returns the hash of the file's context.
-    pub(super) fn finish(self, peers: &mut Peers) -> Result<ContextHash, DecodeError> {
-        for PeerState { name, bytes, ours } in self.peers {
-            let mut r = Reader::new(bytes);
-            peers.restore(name, &ContextIndex::new(&ours), &mut r)?;
-            r.finish()?;
+    /// Restores the collection and the peers, and returns the hash of the file's context.
+    pub(super) fn finish(
+        self,
+        value: &mut Untyped,
+        peers: &mut Peers,
+    ) -> Result<ContextHash, DecodeError> {
+        if self.has_collected {
+            collect_below_floor(&mut value.store);
+        }
+        if let Some(state) = self.collector {
+            value.collector = state.decode(Collector::decode)?;
+        }
+        for (name, state) in self.peers {
+            state.decode(|ours, r| peers.restore(name, ours, r))?;
         }
         Ok(self.context_hash)
     }

@@ -1,31 +1,21 @@
-//! The file that `save_changes` writes. Changing the golden bytes requires a new version.
+//! The file that `save_changes` writes. Every later version has to load the golden file.
 
 use crdt_core::limits::MAX_TOMBSTONES;
 use crdt_core::{
-    Causal, CountedRegister, Crdt, FileWrite, LoadError, OrMap, OrSet, PnCounterMap, Timestamp,
+    Causal, Context, CountedRegister, Crdt, FileWrite, LoadError, OrMap, OrSet, PnCounterMap,
+    Timestamp,
 };
 use siphasher::sip::SipHasher13;
 
 use super::{CLIENT, SERVER, Titles, exchange, sync, synced, synced_titles, write};
-use crate::golden::hex;
 use crate::support::file::{perform, store, written};
 use crate::support::random::Random;
 use crate::support::{empty, kernel_state, replica, store_of, update};
 
-const GOLDEN_SAVED_VALUE: &str = "\
-    4a016800000000000000d95af705530134cdd92c0100000000000000020000000000000001020000010000000000\
-    00000200000000000000010001000102010200020109000000000001000007000202020400000000000001067365\
-    727665720101c00000010000000101c000004ab24e3047374bc7ff";
-const GOLDEN_EDIT: &str = "\
-    4a0163000000000000009df8584b520134cdd92c3a024de83a8f16a9000001000000000000000100000000000000\
-    0102000001c001000000000000000100000000000000010001000102010200020500010001020204090000000000\
-    010001070002020204000001c0160e396b563a4a88ff";
-const GOLDEN_CONFIRMATION: &str = "\
-    4a0131000000000000009ad2665f520134cdd92cb88ca705bdd0993700000001067365727665720b0101a0000001\
-    01a0000000000000004ee1905d2dae8ed7ff";
-const GOLDEN_REMOVAL: &str = "\
-    4a0131000000000000009ad2665f520134cdd92cb88ca705bdd099370001c00300000001c0000200010201000600\
-    0100000202040001c073b21b6e084ab4c0ff";
+/// A saved value, and the records of an edit, its confirmation, a reset, and a collection.
+const VERSION_1: &[u8] = include_bytes!("journal_v1.bin");
+
+type Stock = OrMap<u8, CountedRegister<u8>>;
 
 fn load(file: &[u8]) -> Result<Causal<Titles>, LoadError> {
     Causal::load(file, replica(99))
@@ -77,7 +67,6 @@ fn file_with_records() -> (Vec<u8>, Vec<usize>) {
 
 #[test]
 fn golden_bytes() {
-    type Stock = OrMap<u8, CountedRegister<u8>>;
     let edit = |value: &mut Causal<Stock>, key: u8| {
         let done = value.update_at(Timestamp::from_millis(1), |map| {
             map.entry(&key).set(&7);
@@ -87,26 +76,46 @@ fn golden_bytes() {
     };
     let (mut client, mut server) = (empty::<Stock>(1), empty::<Stock>(2));
     let mut file = Vec::new();
-    edit(&mut server, 1);
-    sync(&mut client, &mut server);
-    replace(&mut client, &mut file);
-    assert_eq!(hex(&file), GOLDEN_SAVED_VALUE);
-
-    // A value this small is always replaced, so the records follow a larger one.
-    (2..100).for_each(|key| edit(&mut server, key));
+    (1..=100).for_each(|key| edit(&mut server, key));
     sync(&mut client, &mut server);
     replace(&mut client, &mut file);
     edit(&mut client, 1);
-    let edited = append(&mut client, &mut file);
+    append(&mut client, &mut file);
     sync(&mut client, &mut server);
-    let confirmed = append(&mut client, &mut file);
-    update(&mut client, |map| map.remove(&1));
-    let removed = append(&mut client, &mut file);
+    append(&mut client, &mut file);
+    update(&mut client, |map| (map.remove(&2), map.entry(&1).set(&8)));
+    append(&mut client, &mut file);
+    client.forget([]);
+    update(&mut client, |map| map.entry(&3).add(1));
+    sync(&mut client, &mut server);
+    append(&mut client, &mut file);
+    assert_eq!(file, VERSION_1);
+}
+
+#[test]
+fn the_golden_file_loads() {
+    let mut loaded = Causal::<Stock>::load(VERSION_1, replica(3)).expect("it is intact");
+    let read = |key| {
+        let register = loaded.view().get(&key)?;
+        Some((register.register().get(), register.added()))
+    };
+    assert_eq!(loaded.view().len(), 99);
     assert_eq!(
-        [edited, confirmed, removed].map(|bytes| hex(&bytes)),
-        [GOLDEN_EDIT, GOLDEN_CONFIRMATION, GOLDEN_REMOVAL]
+        [1, 2, 3, 100].map(read),
+        [
+            Some((Ok(Some(8)), 0)),
+            None,
+            Some((Ok(Some(7)), 3)),
+            Some((Ok(Some(7)), 2))
+        ]
     );
-    assert_holds(&file, &client);
+    assert!(
+        loaded.delta_since(&Context::new()).is_err(),
+        "it has collected"
+    );
+    let mut server = loaded.fork(replica(4)).expect("the id is new");
+    assert!(sync(&mut loaded, &mut server) < 100);
+    assert_eq!(loaded.save_changes(), None);
 }
 
 #[test]
@@ -158,7 +167,12 @@ fn the_first_write_replaces_a_file_of_another_format_or_value() {
 #[test]
 fn after_a_crash_at_any_byte_the_file_loads_and_takes_new_edits() {
     let (file, ends) = file_with_records();
-    for (len, zeros) in (0..=file.len()).flat_map(|len| [(len, 0), (len, 200)]) {
+    let missing = |len| {
+        ends.iter()
+            .find(|end| **end > len)
+            .map_or(100, |end| end - len)
+    };
+    for (len, zeros) in (0..=file.len()).flat_map(|len| [(len, 0), (len, missing(len))]) {
         let mut file = [&file[..len], &vec![0; zeros]].concat();
         let Some(records) = ends.iter().rposition(|end| *end <= len) else {
             assert!(load(&file).is_err(), "{len}");
@@ -178,18 +192,28 @@ fn after_a_crash_at_any_byte_the_file_loads_and_takes_new_edits() {
 #[test]
 fn other_damage_is_refused() {
     let (file, ends) = file_with_records();
+    let damaged_at = |at: usize| match ends.iter().rfind(|end| **end <= at) {
+        Some(&start) => Err(LoadError::DamagedRecord {
+            offset: start as u64,
+        }),
+        None => Err(LoadError::Checksum),
+    };
     for bit in 0..8 * file.len() {
         let mut damaged = file.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
-        assert!(load(&damaged).is_err(), "bit {bit}");
+        assert_eq!(titles(&damaged), damaged_at(bit / 8), "bit {bit}");
     }
-    let mut zeroed = file.clone();
-    zeroed[ends[0]..ends[1]].fill(0);
-    assert_eq!(titles(&zeroed), Err(LoadError::Checksum));
-    assert_eq!(
-        titles(&[&file[..], b"\n"].concat()),
-        Err(LoadError::Checksum)
-    );
+    for hole in [
+        0..512,
+        ends[0]..ends[1],
+        ends[2]..ends[2] + 30,
+        ends[1] + 20..ends[3],
+    ] {
+        let mut zeroed = file.clone();
+        zeroed[hole.clone()].fill(0);
+        assert_eq!(titles(&zeroed), damaged_at(hole.start));
+    }
+    assert_eq!(titles(&[&file[..], b"\n"].concat()), damaged_at(file.len()));
 
     let foreign = |offset: usize| {
         let offset = offset as u64;
@@ -310,6 +334,31 @@ fn a_reset_that_only_a_whole_value_brings_is_stored() {
 }
 
 #[test]
+fn merging_a_file_keeps_its_resets_of_our_own_increments() {
+    let mut ours = empty::<PnCounterMap<u32>>(1);
+    update(&mut ours, |map| {
+        (0..300).for_each(|key| map.entry(&key).add(5))
+    });
+    let (mut theirs, mut file) = (ours.fork(replica(2)).expect("a new id"), Vec::new());
+    replace(&mut theirs, &mut file);
+    update(&mut theirs, |map| (map.remove(&0), map.remove(&1)));
+    append(&mut theirs, &mut file);
+    // Our concurrent increment is on its way, so this only collects the later reset.
+    update(&mut ours, |map| map.entry(&0).add(1));
+    update(&mut theirs, |map| {
+        (map.entry(&1000).add(1), map.remove(&1000))
+    });
+    append(&mut theirs, &mut file);
+    let mut others = theirs.context().clone();
+    others.union(ours.context());
+    assert_eq!(theirs.forget([&others]), 1);
+    update(&mut theirs, |map| map.entry(&2).add(1));
+    append(&mut theirs, &mut file);
+    assert_eq!(ours.merge_encoded(&file), Ok(()));
+    assert_eq!(ours.view().get(&0).map(|it| it.value()), Some(1));
+}
+
+#[test]
 fn an_ordinary_merge_is_appended() {
     let (mut client, mut server, mut file) = stored_titles(100);
     write(&mut server, 0);
@@ -368,42 +417,39 @@ mod slow {
         }
     }
 
-    /// The records hold more tombstones than the limit, and the writer has collected the older
-    /// ones.
+    /// A writer without peers collects above `MAX_TOMBSTONES`, and a follower much later.
     #[test]
-    fn loading_collects_old_tombstones_and_spares_the_newest() {
-        let (mut writer, mut file) = (empty::<Titles>(1), Vec::new());
+    fn a_restart_keeps_the_tombstones_that_the_replica_had() {
+        let mut writer = empty::<Titles>(1);
         update(&mut writer, |map| {
-            (0..20_000).for_each(|key| map.insert(&key, "title"))
+            (0..30_000).for_each(|key| map.insert(&key, "title"))
         });
-        replace(&mut writer, &mut file);
-        let mut recent = writer.context().clone();
-        for keys in (0..30).map(|n| 100 * n..100 * (n + 1)) {
-            recent = writer.context().clone();
-            update(&mut writer, |map| keys.for_each(|key| _ = map.remove(&key)));
-            append(&mut writer, &mut file);
+        let mut follower = writer.fork(replica(2)).expect("the id is new");
+        let mut source = writer.fork(replica(3)).expect("the id is new");
+        drop(source.sync_message(SERVER));
+        let mut files = [Vec::new(), Vec::new()];
+        replace(&mut writer, &mut files[0]);
+        replace(&mut follower, &mut files[1]);
+        let remove = |value: &mut Causal<Titles>, n: u32| {
+            update(value, |map| {
+                (100 * n..100 * (n + 1)).for_each(|key| _ = map.remove(&key))
+            })
+            .delta
+        };
+        for n in 0..30 {
+            drop(remove(&mut writer, n));
+            assert_eq!(follower.apply(&remove(&mut source, n)), Ok(()));
+            append(&mut writer, &mut files[0]);
+            append(&mut follower, &mut files[1]);
         }
-        let mut loaded = load(&file).expect("it is intact");
+        let mut loaded = Causal::<Titles>::resume(&files[0], replica(1)).expect("it is intact");
         assert!(store_of(&loaded).tombstone_count() <= MAX_TOMBSTONES);
-        write(&mut loaded, 0);
-        assert!(loaded.delta_since(&recent).is_ok());
-    }
-
-    #[test]
-    fn merging_a_file_keeps_its_resets_of_our_own_increments() {
-        const RESETS: u32 = MAX_TOMBSTONES as u32 + 100;
-        let mut ours = empty::<PnCounterMap<u32>>(1);
-        update(&mut ours, |map| {
-            (0..40_000).for_each(|key| map.entry(&key).add(5))
-        });
-        let (mut theirs, mut file) = (ours.fork(replica(2)).expect("a new id"), Vec::new());
-        replace(&mut theirs, &mut file);
-        update(&mut theirs, |map| {
-            (0..RESETS).for_each(|key| _ = map.remove(&key))
-        });
-        append(&mut theirs, &mut file);
-        update(&mut ours, |map| map.entry(&0).add(1));
-        assert_eq!(ours.merge_encoded(&file), Ok(()));
-        assert_eq!(ours.view().get(&0).map(|it| it.value()), Some(1));
+        // It also knows which ones are next.
+        for n in 30..36 {
+            assert!(loaded.encode() == writer.encode(), "{n}");
+            drop((remove(&mut loaded, n), remove(&mut writer, n)));
+        }
+        let loaded = load(&files[1]).expect("it is intact");
+        assert_eq!(store_of(&loaded).tombstone_count(), 3000);
     }
 }

@@ -207,8 +207,11 @@ impl World {
                     let torn = [file, &bytes[..len]].concat();
                     assert!(stored(&torn) == before, "seed {}: {len}", self.seed);
                 }
+                let full_len = file.len() + bytes.len();
                 file.extend(&bytes[..self.random.index(bytes.len())]);
-                file.extend(vec![0; self.random.index(2) * 100]);
+                if self.random.percent(50) {
+                    file.resize(full_len, 0);
+                }
                 self.torn_appends += 1;
             }
             if self.random.percent(60) {
