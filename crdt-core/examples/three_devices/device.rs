@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::fmt::Display;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -60,32 +61,44 @@ impl Device {
             Ok(notes) => device.notes = notes,
             // Another version of the application can read it, so leave it in place.
             Err(error @ (LoadError::Format(_) | LoadError::Shape)) => Err(error)?,
-            Err(error) => device.start_again(&bytes, &error)?,
+            Err(error) => {
+                device.keep_for_the_user(&bytes, &error)?;
+                if let LoadError::DamagedRecord { offset } | LoadError::ForeignRecord { offset } =
+                    error
+                    && offset > 0
+                {
+                    let intact = &bytes[..usize::try_from(offset)?];
+                    device.notes.merge_encoded(intact)?;
+                }
+                device.store()?;
+            }
         }
         Ok(device)
     }
 
-    /// Keeps the `old` value in a file for the user, and continues with an empty one.
-    fn start_again(&mut self, old: &[u8], why: &dyn Error) -> Result {
-        let copy = self
-            .path
-            .with_added_extension(format!("{}.old", self.notes.replica()));
+    /// Copies the `old` contents of the file, which we are about to replace.
+    fn keep_for_the_user(&self, old: &[u8], why: &dyn Display) -> Result {
+        let suffix = format!("{}.old", random_id()?);
+        let copy = self.path.with_added_extension(suffix);
         replace(&copy, old)?;
         println!("{why}\nThe old notes are in {}", copy.display());
-        self.notes = Causal::new(random_id()?);
-        self.store()
+        Ok(())
     }
 
     /// Brings the file up to date. After an error, the next call makes up for it.
     fn store(&mut self) -> Result {
-        let Some(write) = self.notes.save_changes() else {
-            return Ok(());
-        };
-        match &write {
-            FileWrite::Append { offset, bytes } => append(&self.path, *offset, bytes)?,
-            FileWrite::Replace(bytes) => replace(&self.path, bytes)?,
+        while let Some(write) = self.notes.save_changes() {
+            match &write {
+                FileWrite::Append { offset, .. } if fs::metadata(&self.path)?.len() != *offset => {
+                    let why = "another program has changed the file";
+                    self.keep_for_the_user(&fs::read(&self.path)?, &why)?;
+                    continue;
+                }
+                FileWrite::Append { bytes, .. } => append(&self.path, bytes)?,
+                FileWrite::Replace(bytes) => replace(&self.path, bytes)?,
+            }
+            self.notes.mark_saved(&write);
         }
-        self.notes.mark_saved(&write);
         Ok(())
     }
 
@@ -139,7 +152,8 @@ impl Device {
         match self.notes.receive(peer, message) {
             Ok(()) => {}
             Err(error @ SyncError::Diverged) if self.role == Role::Client => {
-                self.start_again(&self.notes.save(), &error)?;
+                self.keep_for_the_user(&self.notes.save(), &error)?;
+                self.notes = Causal::new(random_id()?);
             }
             // Keep syncing, which repeats the message or tells the peer.
             Err(error) => println!("From {peer}: {error}"),
@@ -164,11 +178,8 @@ fn random_id() -> Result<ReplicaId> {
     Ok(ReplicaId::from_bytes(bytes))
 }
 
-fn append(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<()> {
+fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().append(true).open(path)?;
-    if file.metadata()?.len() != offset {
-        return Err(io::Error::other("another program has changed the file"));
-    }
     file.write_all(bytes)?;
     file.sync_all()
 }

@@ -28,6 +28,18 @@ impl Files {
         Device::start(&self.path(name), role)
     }
 
+    /// Returns the contents of the copies that devices have kept for their users.
+    fn copies(&self) -> Result<Vec<Vec<u8>>> {
+        let mut copies = Vec::new();
+        for entry in fs::read_dir(&self.0)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|it| it == "old") {
+                copies.push(fs::read(path)?);
+            }
+        }
+        Ok(copies)
+    }
+
     /// Starts a device with enough notes that the next one is appended to its file.
     fn start_with_notes(&self, name: &str) -> Result<Device> {
         let mut device = self.start(name)?;
@@ -145,14 +157,33 @@ fn a_crash_during_an_append_only_loses_that_edit() -> Result {
 }
 
 #[test]
-fn a_file_that_was_swapped_meanwhile_is_not_appended_to() -> Result {
+fn a_hole_in_the_last_record_only_loses_that_edit() -> Result {
     let files = Files::new()?;
     let mut phone = files.start_with_notes("phone")?;
-    fs::write(files.path("phone"), phone.notes.encode())?;
-    assert!(phone.write("shopping", "milk").is_err());
-    phone.poll(SERVER)?;
+    phone.write("kept", "text")?;
+    let before = fs::read(files.path("phone"))?;
+    phone.write("lost", "text")?;
+    drop(phone);
+    let mut after = fs::read(files.path("phone"))?;
+    after[before.len()..][..30].fill(0);
+    fs::write(files.path("phone"), &after)?;
+
+    files.start("phone")?.write("later", "text")?;
+    assert_eq!(count(&files.start("phone")?), NOTES + 2);
+    assert_eq!(files.copies()?, [after]);
+    Ok(())
+}
+
+#[test]
+fn the_notes_of_a_program_that_ignores_the_lock_are_kept() -> Result {
+    let files = Files::new()?;
+    let mut phone = files.start_with_notes("phone")?;
+    let foreign = files.start_with_notes("other")?.notes.save();
+    fs::write(files.path("phone"), &foreign)?;
+    phone.write("shopping", "milk")?;
     drop(phone);
     assert_eq!(count(&files.start("phone")?), NOTES + 1);
+    assert_eq!(files.copies()?, [foreign]);
     Ok(())
 }
 
