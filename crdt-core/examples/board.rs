@@ -110,7 +110,7 @@ impl Board {
                 // After concurrent moves, the first of the card's places counts.
                 && seen.insert(id)
             {
-                let title = card.title().get()?.unwrap_or_default();
+                let title = card.title().get()?.ok_or("a card has no title")?;
                 let done = card.done().is_on();
                 rows.push(Row { id, title, done });
             }
