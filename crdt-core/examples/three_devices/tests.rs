@@ -107,12 +107,13 @@ fn a_reconnect_repairs_a_restored_server() -> Result {
     server = files.start(SERVER)?;
     assert_eq!(phone.poll(SERVER)?, None, "the phone can't know");
 
-    let (_, mut request) = phone.connect(SERVER)?;
+    // This server only speaks when it is spoken to.
+    let (_, greeting) = phone.connect(SERVER)?;
+    server.notes.receive("phone", &greeting)?;
+    phone.receive(SERVER, &server.message("phone")?)?;
     for _ in 0..3 {
-        phone.receive(SERVER, &server.respond("phone", &request)?)?;
-        request = phone.message(SERVER)?;
-        if phone.poll(SERVER)?.is_none() {
-            break;
+        if let Some(request) = phone.poll(SERVER)? {
+            phone.receive(SERVER, &server.respond("phone", &request)?)?;
         }
     }
     assert_eq!(count(&server), 1);
