@@ -77,3 +77,47 @@ fn a_client_catches_up_after_lost_responses_and_lagging_servers() {
         assert!(!client.needs_sync(SERVER), "seed {seed}");
     }
 }
+
+#[test]
+fn edits_are_stored_behind_a_round_robin_balancer_during_a_partition() {
+    for seed in seeds(200) {
+        let random = &mut Random::new(seed);
+        let count = 2 + random.index(3);
+        let mut client = Causal::<Titles>::new(random.id());
+        let mut servers = Vec::from_iter((0..count).map(|_| Causal::new(random.id())));
+        write_large(&mut servers[0], 0);
+        replicate(&mut servers, 0);
+        let mut turns = (0..count).cycle();
+        // Returns the size of the request.
+        let mut poll = |client: &mut Causal<Titles>, servers: &mut [Causal<Titles>]| {
+            let server = &mut servers[turns.next().expect("it is endless")];
+            let message = client.sync_message(SERVER);
+            assert_eq!(server.receive(CLIENT, &message), Ok(()));
+            let response = server.sync_response(CLIENT);
+            assert_eq!(client.receive(SERVER, &response), Ok(()));
+            message.len()
+        };
+        for _ in 0..3 * count {
+            poll(&mut client, &mut servers);
+        }
+
+        // From here on, the servers don't replicate.
+        for key in 1..12 {
+            if random.percent(40) {
+                write(&mut servers[random.index(count)], 100 + key);
+            }
+            for _ in 0..random.below(3) {
+                poll(&mut client, &mut servers);
+            }
+            write(&mut client, key);
+            let mut requests = 0;
+            while client.needs_sync(SERVER) {
+                let size = poll(&mut client, &mut servers);
+                assert!(size < 2000, "seed {seed} sent the whole value");
+                requests += 1;
+                assert!(requests <= 3 * count, "seed {seed} is stuck at {key}");
+            }
+            assert!(servers.iter().any(|it| it.view().contains_key(&key)));
+        }
+    }
+}
