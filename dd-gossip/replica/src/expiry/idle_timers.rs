@@ -10,8 +10,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use crdt_core::{Name, holds};
-use dd_gossip_keyspace::KeySpace;
 use dd_gossip_keyspace::expiry_record::has_value;
+use dd_gossip_keyspace::{KeySpace, is_document};
 use dd_gossip_types::Time;
 
 /// Number of keys that one step of a scan visits. That blocks clients for about a millisecond.
@@ -189,7 +189,7 @@ impl IdleTimers {
     }
 
     /// Replaces the timer of `key` with one that started at `started_at`, if the key has a value and
-    /// a timeout. Otherwise removes it.
+    /// a timeout, and is not a document. Otherwise removes it.
     fn set_timer(&mut self, key: &Name, started_at: Time, keys: &KeySpace) {
         if let Some(old) = self.timers.remove(key) {
             self.heap_bytes -= timer_bytes(key);
@@ -203,6 +203,7 @@ impl IdleTimers {
         if let Some((prefix, queue)) = longest
             && let Some(place) = keys.store().key(key)
             && has_value(place.children())
+            && !(is_document(place.children()) && holds!("idle-timeout-spares-documents"))
         {
             queue.by_start.insert((started_at, key.clone()));
             let timer = Timer {
