@@ -162,6 +162,11 @@ convert! {
     dd_store::TokenError,
 }
 
+#[cfg(feature = "documents")]
+convert! {
+    dd_documents::DocumentError,
+}
+
 #[cfg(feature = "redis")]
 convert! {
     dd_redis::NoNotifications,

@@ -75,7 +75,7 @@ fn write_workspace(directory: &Path, published: &[&str]) -> Result<()> {
         name = 'service'
         edition = '2024'
         [dependencies]
-        dd-extension = {{ version = '{VERSION}', features = ['node', 'tower'] }}
+        dd-extension = {{ version = '{VERSION}', features = ['documents', 'node', 'tower'] }}
         dd-testkit = '{VERSION}'
         tokio = {{ version = '1', default-features = false, features = ['macros', 'rt'] }}
         [workspace]
