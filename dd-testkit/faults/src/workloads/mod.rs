@@ -7,6 +7,7 @@ mod collections;
 mod counters;
 mod databases;
 mod deliveries;
+mod documents;
 mod export;
 mod extensions;
 pub(crate) mod full_cache;
@@ -150,6 +151,9 @@ pub(crate) const WORKLOADS: &[(&str, Start)] = &[
     }),
     (PRIMARY_HISTORY, |setup| {
         start(primary_history::PrimaryHistory::open(&setup.world), setup)
+    }),
+    ("documents", |setup| {
+        start(documents::SyncedDocuments::default(), setup)
     }),
 ];
 
