@@ -1,12 +1,14 @@
-//! A to-do list that can be edited in the browser, online or offline, and a server that keeps it in
-//! the store.
+//! A to-do list that can be edited in the browser, online or offline, and synced through any node.
 //!
 //! ```text
 //! rustup target add wasm32-unknown-unknown
-//! cargo run -p dd-extension --example offline_list
+//! LISTEN=127.0.0.1:7400 cargo run -p dd-extension --example offline_list
+//! NODE=b HTTP=127.0.0.1:8081 SEED=127.0.0.1:7400 cargo run -p dd-extension --example offline_list
 //! ```
 //!
 //! Each tab has its own replica (see `module/src/lib.rs`) and saves it in browser storage.
+
+mod joined;
 
 use std::env;
 use std::error::Error;
@@ -14,98 +16,126 @@ use std::fs::{read, read_to_string};
 use std::process::Command;
 
 use axum::body::Bytes;
-use axum::extract::State;
+use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{delete, get, post};
 use axum::{Router, serve};
-use dd_extension::types::{Causal, Joined, Lattice, LwwMap, ReplicaId};
-use dd_extension::{Cluster, ClusterConfig, DistributedData, Identity, Key, Store, StoreConfig};
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use dd_extension::documents::{DocumentError, Documents};
+use dd_extension::types::{Causal, LoadError, LwwMap};
+use dd_extension::{Cluster, ClusterConfig, DistributedData, Identity, StoreConfig};
 use tokio::net::TcpListener;
+use tokio::task::spawn_blocking;
 
 /// Maps each task to whether it is done. Must match the type that the page uses.
 type Tasks = LwwMap<String, bool>;
-const TASKS: Key<Joined<Document>> = Key::new("tasks");
+type Lists = Documents<Tasks>;
 
-/// The replica ID of all servers. They can share it because they only merge and never write.
-const READER: ReplicaId = ReplicaId::new(0, 0);
+/// The list that all visitors share. A deleted name can't be used again, so it has a generation.
+const SHARED: &str = "tasks-1";
+/// The generation that continues the list of the `Joined` value and of `POST /tasks`.
+const FIRST: &str = "tasks-1";
+const CACHE_SIZE: usize = 64 << 20;
 
 static DD: DistributedData = DistributedData::new();
-
-/// Wraps the list as a single store value. Each change replicates the whole list, and nodes combine
-/// lists with `Causal::merge`.
-#[derive(Serialize, Deserialize)]
-struct Document(#[serde(serialize_with = "save", deserialize_with = "load")] Causal<Tasks>);
-
-impl Lattice for Document {
-    const NAME: &'static str = "tasks";
-
-    fn join(&mut self, other: Self) {
-        // The merge fails if two clients wrote under the same replica ID and synced with different
-        // nodes. Pick one list deterministically, so that all nodes converge. Clients resend the
-        // missing edits on their next sync.
-        if self.0.merge(&other.0).is_err() && other.0.encode() > self.0.encode() {
-            *self = other;
-        }
-    }
-}
-
-impl Default for Document {
-    fn default() -> Self {
-        Self(Causal::new(READER))
-    }
-}
-
-fn save<S: Serializer>(list: &Causal<Tasks>, to: S) -> Result<S::Ok, S::Error> {
-    list.encode().serialize(to)
-}
-
-fn load<'de, D: Deserializer<'de>>(from: D) -> Result<Causal<Tasks>, D::Error> {
-    Causal::load(&Vec::deserialize(from)?, READER).map_err(D::Error::custom)
-}
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let (script, module) = compile()?;
-    // A single in-memory node. See `web_service` for multiple nodes and graceful shutdown.
-    let identity = Identity::dev(&"example".parse()?, &"a".parse()?, "a secret")?;
-    let config = ClusterConfig::new("127.0.0.1:0".parse()?).identity(identity);
-    let cluster = Cluster::bootstrap(config).await?;
+    let setting = |name, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
+    // In-memory nodes, for development only. See `web_service` for a graceful shutdown.
+    let node = setting("NODE", "a").parse()?;
+    let identity = Identity::dev(&"example".parse()?, &node, "a secret")?;
+    let config = ClusterConfig::new(setting("LISTEN", "127.0.0.1:0").parse()?).identity(identity);
+    let cluster = match env::var("SEED") {
+        Ok(seed) => Cluster::join(config.seed(seed)).await?,
+        Err(_) => Cluster::bootstrap(config).await?,
+    };
     let store = DD.start(&cluster, StoreConfig::default()).await?;
+    let lists = Lists::new(&store, "list/", CACHE_SIZE);
+    store.ready().await?;
+
     let javascript = [(header::CONTENT_TYPE, "text/javascript")];
     let wasm = [(header::CONTENT_TYPE, "application/wasm")];
-    let router = Router::new()
+    let router = api(lists.clone())
         .route("/", get(Html(include_str!("page.html"))))
         .route(
             "/page.js",
             get((javascript.clone(), include_str!("page.js"))),
         )
         .route("/list.js", get((javascript, script)))
-        .route("/list_bg.wasm", get((wasm, Bytes::from(module))))
-        .route("/tasks", post(sync))
-        .with_state(store);
-    let http = env::var("HTTP").unwrap_or_else(|_| "127.0.0.1:8080".to_owned());
-    let listener = TcpListener::bind(http).await?;
+        .route("/list_bg.wasm", get((wasm, Bytes::from(module))));
+    let listener = TcpListener::bind(setting("HTTP", "127.0.0.1:8080")).await?;
     println!("http://{}/", listener.local_addr()?);
-    Ok(serve(listener, router).await?)
+    tokio::select! {
+        served = serve(listener, router).into_future() => Ok(served?),
+        imported = joined::import(&store, &lists, FIRST) => Ok(imported?),
+    }
 }
 
-/// Merges a tab's list into the store and responds with the merged list.
-async fn sync(State(store): State<Store>, list: Bytes) -> Result<Vec<u8>, Problem> {
-    let theirs = Causal::load(&list, READER);
-    let theirs = theirs.map_err(|error| Problem(StatusCode::BAD_REQUEST, error.into()))?;
-    let mut ours = store.read(&TASKS, |tasks| tasks.get())??;
-    let before = ours.0.context().clone();
-    // If the merge fails on a duplicate replica ID, the tab detects the same conflict when it
-    // merges our response, and shows the error.
-    if ours.0.merge(&theirs).is_err() || *ours.0.context() == before {
-        return Ok(ours.0.encode());
+fn api(lists: Lists) -> Router {
+    Router::new()
+        .route("/lists/{name}/{device}", post(sync))
+        .route("/lists/{name}", delete(delete_list))
+        .route("/tasks", post(merge_whole_list))
+        // Under the default limit, a device with a large list could never catch up.
+        .layer(DefaultBodyLimit::max(lists.max_request_size()))
+        .with_state(lists)
+}
+
+/// Decides whether the caller may use the list `name`.
+///
+/// **Whoever may sync a list can also change it.** This example has no users. A service checks the
+/// caller's session here, and puts the user's ID into the device name, so that nobody can disturb
+/// the sync of another user's device.
+fn check_access(name: &str) -> Result<(), Problem> {
+    match name == SHARED {
+        true => Ok(()),
+        false => Err(Problem(StatusCode::FORBIDDEN, "not your list".into())),
     }
-    let answer = ours.0.encode();
-    store.update(&TASKS, |tasks| tasks.update(|tasks| tasks.join(ours)))?;
-    Ok(answer)
+}
+
+/// Answers one sync message of a tab.
+async fn sync(
+    State(lists): State<Lists>,
+    Path((name, device)): Path<(String, String)>,
+    request: Bytes,
+) -> Result<Vec<u8>, Problem> {
+    check_access(&name)?;
+    // Loading a large document would block the runtime's worker.
+    blocking(move || lists.sync(&name, &device, &request)).await
+}
+
+async fn delete_list(State(lists): State<Lists>, Path(name): Path<String>) -> Result<(), Problem> {
+    check_access(&name)?;
+    Ok(lists.delete(&name)?)
+}
+
+/// Merges a whole list and responds with the merged one, for pages that use no sync messages.
+async fn merge_whole_list(State(lists): State<Lists>, list: Bytes) -> Result<Vec<u8>, Problem> {
+    check_access(FIRST)?;
+    blocking(move || {
+        match lists.merge(FIRST, &list) {
+            // The tab finds a duplicate replica ID itself when it merges our response.
+            Ok(()) | Err(DocumentError::Invalid(LoadError::UsedId(_))) => {}
+            Err(error) => return Err(error),
+        }
+        let merged = Causal::<Tasks>::load(&lists.save(FIRST)?, joined::READER);
+        Ok(merged.map_err(DocumentError::Unreadable)?.encode())
+    })
+    .await
+}
+
+async fn blocking(
+    call: impl FnOnce() -> Result<Vec<u8>, DocumentError> + Send + 'static,
+) -> Result<Vec<u8>, Problem> {
+    match spawn_blocking(call).await {
+        Ok(response) => Ok(response?),
+        Err(panic) => Err(Problem(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            panic.to_string(),
+        )),
+    }
 }
 
 /// Compiles the `module` crate to WebAssembly. Returns the JavaScript loader and the module's
@@ -130,30 +160,44 @@ fn compile() -> Result<(String, Vec<u8>), Box<dyn Error>> {
     ))
 }
 
-/// The error response to a failed sync.
-struct Problem(StatusCode, Box<dyn Error>);
+/// An error response.
+struct Problem(StatusCode, String);
 
-impl<E: Into<Box<dyn Error>>> From<E> for Problem {
-    fn from(error: E) -> Self {
-        Self(StatusCode::INTERNAL_SERVER_ERROR, error.into())
+impl From<DocumentError> for Problem {
+    fn from(error: DocumentError) -> Self {
+        let status = match error {
+            DocumentError::Deleted => StatusCode::GONE,
+            DocumentError::Invalid(_) => StatusCode::BAD_REQUEST,
+            DocumentError::RequestTooLarge { .. } | DocumentError::TooLarge { .. } => {
+                StatusCode::PAYLOAD_TOO_LARGE
+            }
+            DocumentError::NotReady | DocumentError::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self(status, error.to_string())
     }
 }
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        (self.0, self.1.to_string()).into_response()
+        (self.0, self.1).into_response()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dd_testkit::MemoryNetwork;
+    use axum::body::{Body, to_bytes};
+    use axum::http::Request;
+    use dd_extension::types::{Lattice, ReplicaId};
+    use dd_testkit::TestCluster;
+    use tower::ServiceExt;
 
+    use super::joined::{JOINED_TASKS, READER, WholeList};
     use super::*;
 
-    type TestResult = Result<(), Box<dyn Error>>;
+    type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-    fn list(replica: u64, tasks: &[&str]) -> Result<Causal<Tasks>, Box<dyn Error>> {
+    fn list(replica: u64, tasks: &[&str]) -> Result<Causal<Tasks>> {
         let mut list = Causal::<Tasks>::new(ReplicaId::new(replica, 1));
         for task in tasks {
             list.update(|all| all.insert(*task, &false))?;
@@ -161,35 +205,96 @@ mod tests {
         Ok(list)
     }
 
-    #[tokio::test]
-    async fn the_server_merges_the_lists_of_all_tabs() -> TestResult {
-        let transport = Box::new(MemoryNetwork::new().transport("a".parse()?));
-        let cluster = Cluster::with_transport("example".parse()?, "a".parse()?, vec![], transport)?;
-        let dd = DistributedData::new();
-        let store = dd.start(&cluster, StoreConfig::local()).await?;
-        let sync = async |bytes: Vec<u8>| {
-            let answer = sync(State(store.clone()), bytes.into()).await;
-            answer.map_err(|Problem(status, error)| format!("{status}: {error}"))
-        };
+    /// Sends `request`, which is a method and a path. Fails with the status unless it is 200.
+    async fn send(lists: &Lists, request: &str, body: Vec<u8>) -> Result<Vec<u8>> {
+        let (method, path) = request.split_once(' ').ok_or("no method")?;
+        let request = Request::builder().method(method).uri(path);
+        let request = request.body(Body::from(body))?;
+        let response = api(lists.clone()).oneshot(request).await?;
+        match response.status() {
+            StatusCode::OK => Ok(to_bytes(response.into_body(), usize::MAX).await?.into()),
+            status => Err(status.as_str().into()),
+        }
+    }
+
+    fn status(result: Result<Vec<u8>>) -> String {
+        result.map_or_else(|error| error.to_string(), |_| "200".into())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tabs_sync_until_the_list_is_deleted() -> Result {
+        let cluster = TestCluster::start(StoreConfig::default()).await;
+        let lists = Lists::new(&cluster.store("a"), "list/", CACHE_SIZE);
+        // This is larger than axum's default limit.
+        let tasks = Vec::from_iter((0..50).map(|n| format!("{n}{}", "x".repeat(60_000))));
+        let mut ann = list(1, &Vec::from_iter(tasks.iter().map(String::as_str)))?;
+        let path = "POST /lists/tasks-1/ann";
+        while ann.needs_sync("server") {
+            let response = send(&lists, path, ann.sync_message("server")).await?;
+            ann.receive("server", &response)?;
+        }
+        assert_eq!(lists.get(SHARED)?.view().len(), 50);
+
+        let message = ann.sync_message("server");
+        for (request, expected) in [
+            ("POST /lists/other/ann", "403"),
+            ("DELETE /lists/other", "403"),
+            ("DELETE /lists/tasks-1", "200"),
+            (path, "410"),
+        ] {
+            let response = send(&lists, request, message.clone()).await;
+            assert_eq!(status(response), expected);
+        }
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_server_merges_the_whole_lists_of_older_pages() -> Result {
+        let cluster = TestCluster::start(StoreConfig::default()).await;
+        let lists = Lists::new(&cluster.store("a"), "list/", CACHE_SIZE);
+        let sync = async |bytes| send(&lists, "POST /tasks", bytes).await;
         let (mut ann, bob) = (list(1, &["bread"])?, list(2, &["milk"])?);
         sync(ann.encode()).await?;
-        let both = sync(bob.encode()).await?;
+        let both = sync(bob.save()).await?;
         ann.merge(&Causal::load(&both, READER)?)?;
         assert!(ann.view().keys().eq(["bread", "milk"]));
 
         // Another client uses Ann's replica ID, so none of its edits are merged.
         let twin = list(1, &["salt", "tea"])?;
         assert_eq!(sync(twin.encode()).await?, both);
-        let refused = sync(b"no list".to_vec()).await;
-        assert!(refused.is_err_and(|error| error.starts_with("400")));
+        assert_eq!(status(sync(b"no list".to_vec()).await), "400");
         Ok(())
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn the_joined_list_is_imported_while_an_older_node_writes_it() -> Result {
+        let cluster = TestCluster::start(StoreConfig::default()).await;
+        let (old, new) = (cluster.store("a"), cluster.store("b"));
+        let lists = Lists::new(&new, "list/", CACHE_SIZE);
+        let write = |list| old.update(&JOINED_TASKS, |it| it.update(|it| it.join(WholeList(list))));
+        write(list(1, &["bread"])?)?;
+        cluster.converged().await;
+
+        let rollout = async {
+            cluster.converged().await;
+            assert!(lists.get(SHARED)?.view().keys().eq(["bread"]));
+            lists.update(SHARED, |tasks| tasks.remove("bread"))?;
+            write(list(2, &["milk"])?)?;
+            cluster.converged().await;
+            assert!(lists.get(SHARED)?.view().keys().eq(["milk"]));
+            Ok(())
+        };
+        tokio::select! {
+            ended = joined::import(&new, &lists, SHARED) => panic!("{ended:?}"),
+            done = rollout => done,
+        }
+    }
+
     #[test]
-    fn nodes_converge_despite_a_duplicate_replica_id() -> TestResult {
-        let joined = |one: &Causal<Tasks>, other: &Causal<Tasks>| -> Result<_, Box<dyn Error>> {
-            let mut joined = Document(Causal::load(&one.encode(), READER)?);
-            joined.join(Document(Causal::load(&other.encode(), READER)?));
+    fn joined_lists_converge_despite_a_duplicate_replica_id() -> Result {
+        let joined = |one: &Causal<Tasks>, other: &Causal<Tasks>| -> Result<_> {
+            let mut joined = WholeList(Causal::load(&one.encode(), READER)?);
+            joined.join(WholeList(Causal::load(&other.encode(), READER)?));
             Ok(joined.0.encode())
         };
         let (one, other) = (list(1, &["bread"])?, list(1, &["milk"])?);

@@ -3,8 +3,18 @@
 
 import init, { List } from "./list.js";
 
-/** Replicas of this browser are saved under this, and a random name. */
-const SAVED = "tasks/";
+/** The name of the list on the server. */
+const NAME = "tasks-1";
+/**
+ * Replicas of this browser are saved under this, and a random name. Each list needs its own prefix,
+ * or the copy of a deleted one would merge into the next.
+ */
+const SAVED = NAME === "tasks-1" ? "tasks/" : `list/${NAME}/`;
+/** Milliseconds between two polls, and until a request counts as lost. */
+const POLL_INTERVAL = 2000;
+const TIMEOUT = 60_000;
+/** Requests in a row before the page waits for the next poll. A sync usually takes one or two. */
+const MAX_REQUESTS = 8;
 
 /** @param {string} id @returns {HTMLElement} */
 const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
@@ -42,7 +52,9 @@ async function takeAny() {
 
 await init();
 const id = await takeAny();
-const list = new List(crypto.randomUUID());
+let list = new List(crypto.randomUUID());
+let isSyncing = false;
+let isDeleted = false;
 
 /** Saves the list, and shows it if it has changed. */
 function save() {
@@ -58,14 +70,42 @@ function merge(bytes) {
   save();
 }
 
+/** Moves a saved list to a key that is never merged. @param {string} key */
+function setAside(key) {
+  localStorage.setItem(`damaged/${crypto.randomUUID()}`, localStorage[key]);
+  localStorage.removeItem(key);
+}
+
+/** Sends one request, and returns the state to show. @returns {Promise<string>} */
+async function exchange() {
+  const signal = AbortSignal.timeout(TIMEOUT);
+  const body = list.request();
+  const answer = await fetch(`lists/${NAME}/${id}`, { method: "POST", body, signal });
+  isDeleted = answer.status === 410;
+  if (isDeleted) return "The list was deleted. This copy stays in your browser.";
+  if (!answer.ok) throw new Error(await answer.text());
+  if (!list.receive(new Uint8Array(await answer.arrayBuffer()))) {
+    console.error("Setting the saved lists aside, because they have diverged from the server's.");
+    Object.keys(localStorage).filter((key) => key.startsWith(SAVED)).forEach(setAside);
+    list = new List(crypto.randomUUID());
+  }
+  save();
+  return list.needs_sync() ? "Syncing." : "Synced with the server.";
+}
+
+/** Syncs with one request in flight. Even without edits, this fetches those of others. */
 async function sync() {
+  if (isSyncing || isDeleted) return;
+  isSyncing = true;
   try {
-    const answer = await fetch("tasks", { method: "POST", body: list.save() });
-    if (!answer.ok) throw new Error(await answer.text());
-    merge(new Uint8Array(await answer.arrayBuffer()));
-    element("state").textContent = "Synced with the server.";
+    for (let sent = 0; sent < MAX_REQUESTS; sent++) {
+      element("state").textContent = await exchange();
+      if (isDeleted || !list.needs_sync()) break;
+    }
   } catch (error) {
     element("state").textContent = `Saved in this browser only. ${error}`;
+  } finally {
+    isSyncing = false;
   }
 }
 
@@ -112,11 +152,10 @@ for (const key of Object.keys(localStorage)) {
     list.merge(toBytes(localStorage[key]));
   } catch (error) {
     console.error(`Setting ${key} aside. ${error}`);
-    localStorage.setItem(`damaged/${crypto.randomUUID()}`, localStorage[key]);
-    localStorage.removeItem(key);
+    setAside(key);
   }
 }
 save();
 show();
 sync();
-setInterval(sync, 2000);
+setInterval(sync, POLL_INTERVAL);

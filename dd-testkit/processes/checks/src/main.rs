@@ -1,5 +1,6 @@
 //! Checks that run real `dd-node` processes, such as `cargo xtask crash` and `cargo xtask upgrade`.
 
+mod balancer;
 mod broker;
 mod browser;
 mod carts;

@@ -1,16 +1,20 @@
 //! `cargo xtask offline-list`: an end-to-end browser test of the `offline_list` example.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use dd_extension::types::{Causal, LwwMap, ReplicaId};
+use dd_testkit::free_address;
 use dd_testkit::process::Process;
 use serde_json::{Value, json};
 
 use dd_processes::cargo::{self, root};
 
+use crate::balancer::Balancer;
 use crate::browser::{self, Browser, BrowserContext, Tab};
 
 /// Timeout for building the WebAssembly module.
@@ -18,19 +22,22 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(900);
 /// A task that would run a script if the page rendered it as HTML.
 const MARKUP: &str = "<img src=x onerror=document.title='taken'>";
 /// URL pattern of the endpoint through which the page syncs the list.
-const SERVER: &str = "*/tasks";
+const SERVER: &str = "*/lists/*";
 /// The status text of a page that is in sync with the server.
 const IN_SYNC: &str = "Synced with the server.";
 /// A script that returns the displayed tasks, with completed ones prefixed by `x`.
 const SHOWN: &str = "[...document.querySelectorAll('li')].map((item) => \
     (item.querySelector('input').checked ? 'x ' : '') + item.querySelector('label').innerText.trim())";
+/// A script that returns the status text.
+const STATE: &str = "document.getElementById('state').textContent";
 /// A script that returns the keys under which a browser saves its lists.
 const KEYS: &str = "Object.keys(localStorage).sort()";
 
 /// Test the offline list example in Chromium
 ///
-/// Edits a list in two browsers while one is offline, in two tabs of one browser, and after
-/// restoring an older copy of a browser's storage. Checks that all of them converge.
+/// Runs two nodes behind a balancer that alternates. Edits a list in two browsers while one is
+/// offline, in two tabs of one browser, after restoring an older copy of a browser's storage, and
+/// while a node is killed. Checks that all of them converge.
 #[derive(Debug, Args)]
 pub(crate) struct OfflineList {
     /// Browser executable, if it is not installed under a standard name
@@ -42,31 +49,70 @@ impl OfflineList {
     pub(crate) fn run(&self) -> Result<()> {
         let program = browser::find(self.browser.as_deref())?;
         eprintln!("Building the offline_list example.");
-        let example = ["--quiet", "--example", "offline_list"];
-        let build = |what| {
-            let mut command = cargo::cargo();
-            command.current_dir(root()).arg(what).args(example);
-            command
-        };
-        let built = build("build").status().context("running cargo")?;
+        let built = example("build").status().context("running cargo")?;
         ensure!(built.success(), "failed to build the example");
-        let mut run = build("run");
-        run.env("HTTP", "127.0.0.1:0").stdout(Stdio::piped());
-        let server = Process::start(&mut run, Some).context("starting the example")?;
-        // The example first builds the WebAssembly module, which is slow without cached artifacts.
-        let page = server.lines.recv_timeout(BUILD_TIMEOUT);
-        let page = page.context("the example did not start")?;
+        let mut nodes = [Node::new("a")?, Node::new("b")?];
+        nodes[0].start(None)?;
+        let seed = nodes[0].listen;
+        nodes[1].start(Some(seed))?;
+        let balancer = Balancer::start(nodes.each_ref().map(|node| node.http))?;
         Lists {
             browser: Browser::open(&program)?,
-            page,
+            page: format!("http://{}/", balancer.address),
+            nodes,
+            balancer,
         }
         .run_scenarios()
+    }
+}
+
+/// Returns the command `cargo <verb>` for the example.
+fn example(verb: &str) -> Command {
+    let mut command = cargo::cargo();
+    let args = [verb, "--quiet", "--example", "offline_list"];
+    command.current_dir(root()).args(args);
+    command
+}
+
+struct Node {
+    name: &'static str,
+    listen: SocketAddr,
+    http: SocketAddr,
+    /// Dropping the process kills it.
+    process: Option<Process>,
+}
+
+impl Node {
+    fn new(name: &'static str) -> Result<Self> {
+        Ok(Self {
+            name,
+            listen: free_address()?,
+            http: free_address()?,
+            process: None,
+        })
+    }
+
+    fn start(&mut self, seed: Option<SocketAddr>) -> Result<()> {
+        let mut run = example("run");
+        run.env("NODE", self.name)
+            .env("LISTEN", self.listen.to_string())
+            .env("HTTP", self.http.to_string())
+            .envs(seed.map(|seed| ("SEED", seed.to_string())))
+            .stdout(Stdio::piped());
+        let process = Process::start(&mut run, Some).context("starting the example")?;
+        // The example first builds the WebAssembly module, which is slow without cached artifacts.
+        let started = process.lines.recv_timeout(BUILD_TIMEOUT);
+        started.context("the example did not start")?;
+        self.process = Some(process);
+        Ok(())
     }
 }
 
 struct Lists {
     browser: Browser,
     page: String,
+    nodes: [Node; 2],
+    balancer: Balancer,
 }
 
 impl Lists {
@@ -119,7 +165,77 @@ impl Lists {
         self.shows(&[&at_ann, &beside, &at_bob], all)?;
         done("two tabs that share storage write under different ids");
 
-        self.older_copy(&at_bob, &at_ann)
+        self.older_copy(&at_bob, &at_ann)?;
+        let [first, second] = self.balancer.posts();
+        ensure!(
+            first.min(second) > first.max(second) / 2,
+            "the nodes got {first} and {second} requests"
+        );
+        self.lose_nodes(&at_ann, &at_bob)?;
+        self.older_page(&at_ann, &at_bob)?;
+        self.delete(&at_ann, &at_bob)
+    }
+
+    /// Kills each node in turn, while one of the two browsers is offline.
+    fn lose_nodes(&mut self, tab: &Tab, other: &Tab) -> Result<()> {
+        let Value::Array(mut all) = self.browser.run(tab, SHOWN)? else {
+            bail!("the page shows no list");
+        };
+        for (victim, tasks) in [["y1", "y2", "y3"], ["z1", "z2", "z3"]].iter().enumerate() {
+            self.browser.block(other, &[SERVER])?;
+            self.add(other, tasks[0])?;
+            self.add(tab, tasks[1])?;
+            self.nodes[victim].process = None;
+            self.add(tab, tasks[2])?;
+            self.browser.block(other, &[])?;
+            all.extend(tasks.map(Value::from));
+            self.shows(&[tab, other], all.clone().into())?;
+            let seed = self.nodes[1 - victim].listen;
+            self.nodes[victim].start(Some(seed))?;
+        }
+        let newcomer = self.browser.person()?;
+        let newcomer = self.open(&newcomer)?;
+        self.shows(&[&newcomer], all.into())?;
+        done("edits survive the loss of either node");
+        Ok(())
+    }
+
+    /// Tests a list that a page without sync messages has saved, and one that it posts.
+    fn older_page(&mut self, tab: &Tab, other: &Tab) -> Result<()> {
+        let list = |replica, task| {
+            let mut list = Causal::<LwwMap<String, bool>>::new(ReplicaId::new(replica, 1));
+            list.update(|tasks| tasks.insert(task, &false))?;
+            anyhow::Ok(Value::from(list.save()))
+        };
+        let (saved, posted) = (list(1, "saved")?, list(2, "posted")?);
+        let save = format!("localStorage['tasks/old'] = String.fromCharCode(...{saved})");
+        self.browser.run(tab, &save)?;
+        self.browser.reload(tab)?;
+        let post =
+            format!("void fetch('tasks', {{method: 'POST', body: new Uint8Array({posted})}})");
+        self.browser.run(other, &post)?;
+        for task in ["saved", "posted"] {
+            let script = format!("{SHOWN}.includes('{task}')");
+            self.browser.wait(other, &script, &json!(true))?;
+        }
+        done("a list that an older page has saved or posts is merged");
+        Ok(())
+    }
+
+    fn delete(&mut self, tab: &Tab, offline: &Tab) -> Result<()> {
+        self.browser.block(offline, &[SERVER])?;
+        self.add(offline, "unsent")?;
+        let delete = "void fetch('lists/tasks-1', {method: 'DELETE'})";
+        self.browser.run(tab, delete)?;
+        let is_deleted = format!("{STATE}.includes('was deleted')");
+        self.browser.wait(tab, &is_deleted, &json!(true))?;
+        self.browser.block(offline, &[])?;
+        self.browser.reload(offline)?;
+        self.browser.wait(offline, &is_deleted, &json!(true))?;
+        let has_edit = format!("{SHOWN}.includes('unsent')");
+        self.browser.wait(offline, &has_edit, &json!(true))?;
+        done("a deleted list stays deleted, and the browser keeps its unsent edit");
+        Ok(())
     }
 
     /// Tests a browser that starts from an older copy of its storage and writes before it
@@ -154,8 +270,7 @@ impl Lists {
 
     fn open(&mut self, of: &BrowserContext) -> Result<Tab> {
         let tab = self.browser.tab(of, &self.page)?;
-        let state = "document.getElementById('state').textContent";
-        self.browser.wait(&tab, state, &json!(IN_SYNC))?;
+        self.browser.wait(&tab, STATE, &json!(IN_SYNC))?;
         Ok(tab)
     }
 

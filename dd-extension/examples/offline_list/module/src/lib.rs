@@ -1,11 +1,14 @@
 //! The browser's replica of the to-do list, called from `page.js`.
 
-use crdt_core::{Causal, LwwMap, ReplicaId, Timestamp};
+use crdt_core::{Causal, LwwMap, ReplicaId, SyncError, Timestamp};
 use wasm_bindgen::JsError;
 use wasm_bindgen::prelude::wasm_bindgen;
 
 /// Maps each task to whether it is done.
 type Tasks = LwwMap<String, bool>;
+
+/// The list's name for its peer, whichever node answers.
+const SERVER: &str = "server";
 
 /// One replica of the list, identified by a random UUID.
 #[wasm_bindgen]
@@ -62,7 +65,31 @@ impl List {
         Ok(())
     }
 
-    /// Encodes the list for saving or sending, with a checksum.
+    /// Returns whether the server may be missing edits, or waits for another request.
+    pub fn needs_sync(&self) -> bool {
+        self.0.needs_sync(SERVER)
+    }
+
+    /// Returns the next request for the server.
+    pub fn request(&mut self) -> Vec<u8> {
+        self.0.sync_message(SERVER)
+    }
+
+    /// Merges the server's `response`. Returns `false` if the two lists have diverged, so that this
+    /// one has to be set aside.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `response` is damaged or does not fit. The next request recovers from that.
+    pub fn receive(&mut self, response: &[u8]) -> Result<bool, JsError> {
+        match self.0.receive(SERVER, response) {
+            Ok(()) => Ok(true),
+            Err(SyncError::Diverged) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Encodes the list for saving, with a checksum.
     pub fn save(&self) -> Vec<u8> {
         self.0.save()
     }
