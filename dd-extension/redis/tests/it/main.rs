@@ -19,6 +19,7 @@ mod databases;
 mod differential;
 mod dump_restore;
 mod fields;
+mod float_increments;
 mod growth;
 mod horizon;
 mod indexes;

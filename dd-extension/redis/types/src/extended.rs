@@ -9,8 +9,8 @@ use super::number::float;
 
 /// Size of the significand, in bits.
 const PRECISION: u64 = 64;
-/// Maximum number of decimal places in the output.
-const DECIMALS: u32 = 17;
+/// Maximum number of decimal places in the output, unless the format has a precision.
+const DECIMALS: usize = 17;
 /// Maximum magnitude of the decimal exponent.
 const MAX_POWER: i32 = 4931;
 /// Maximum length of the input, in bytes.
@@ -92,6 +92,11 @@ impl Extended {
         }
     }
 
+    /// Returns `true` if the number is 0 or -0.
+    pub fn is_zero(&self) -> bool {
+        self.bits == BigUint::ZERO
+    }
+
     /// Returns the sum, rounded the same way as in Redis.
     pub fn plus(&self, other: &Self) -> Self {
         let power = self.power.min(other.power);
@@ -108,9 +113,10 @@ impl Extended {
 }
 
 impl std::fmt::Display for Extended {
-    /// Formats the number as a decimal without trailing zeros.
+    /// Formats the number as a decimal without trailing zeros. Ties round to even.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let scaled = &self.bits * BigUint::from(10u8).pow(DECIMALS);
+        let decimals = f.precision().unwrap_or(DECIMALS);
+        let scaled = &self.bits * BigUint::from(10u8).pow(decimals as u32);
         let scaled = if self.power >= 0 {
             scaled << self.power
         } else {
@@ -120,8 +126,8 @@ impl std::fmt::Display for Extended {
             let up = (scaled + half) >> less;
             if is_tie && up.bit(0) { up - 1u8 } else { up }
         };
-        let digits = format!("{:0>1$}", scaled.to_string(), DECIMALS as usize + 1);
-        let (whole, part) = digits.split_at(digits.len() - DECIMALS as usize);
+        let digits = format!("{:0>1$}", scaled.to_string(), decimals + 1);
+        let (whole, part) = digits.split_at(digits.len() - decimals);
         let part = part.trim_end_matches('0');
         let sign = if self.is_negative && scaled != BigUint::ZERO {
             "-"

@@ -6,6 +6,7 @@ mod cache_recovery;
 mod cleared_registers;
 mod copies;
 mod deadlines;
+mod float_increments;
 mod garbage;
 mod harness;
 mod jobs;

@@ -4,6 +4,7 @@ pub mod aggregates;
 pub mod bits;
 pub mod dump;
 pub(crate) mod encode;
+mod float_increments;
 pub mod groups;
 pub mod hashes;
 pub mod keys;
