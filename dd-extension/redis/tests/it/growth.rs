@@ -337,7 +337,11 @@ mod slow {
         pair.partition();
         let client = &mut pair.a;
         for (add, remove, commands) in [
-            ("HSET h {} v", "HDEL h {}", ["HSCAN h 0", "HRANDFIELD h 5"]),
+            (
+                "HSET h {} v",
+                "HDEL h {}",
+                ["HSCAN h 0 MATCH 60?", "HRANDFIELD h 5"],
+            ),
             ("SADD e {}", "SREM e {}", ["SSCAN e 0", "SPOP e"]),
             ("ZADD z {} {}", "ZREM z {}", ["ZRANGE z 0 5", "ZPOPMIN z"]),
             ("RPUSH l {}", "LPOP l", ["LRANGE l 0 5", "LPOP l"]),

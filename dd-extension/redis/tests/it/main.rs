@@ -37,6 +37,7 @@ mod served;
 mod simulated;
 mod sketches;
 mod slow_script;
+mod small_scans;
 mod snapshots;
 mod stream_delivery;
 mod stream_progress;

@@ -2,6 +2,7 @@
 
 pub mod aggregates;
 pub mod bits;
+mod compact;
 pub mod dump;
 pub(crate) mod encode;
 mod float_increments;

@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use crdt_core::kernel::{ChildrenRef, NodeRef};
 use dd_redis_protocol::{ErrorReply, Reply};
 
 use crate::arguments::{Arguments, is, to_integer, value_of};
@@ -93,19 +94,25 @@ impl<'a> Scan<'a> {
             .map_or(Bound::Unbounded, Bound::Excluded)
     }
 
-    /// Takes the next page from `all`, which must start at the [resume position](Self::from), and
-    /// writes the next cursor. The caller must then write the page as an array.
-    pub(super) fn page<T>(
+    /// Takes the next page from the `elements` of a collection, and writes the next cursor. The
+    /// caller must then write the page as an array.
+    ///
+    /// If the collection [`is_compact`](super::compact), the first page has all of it, regardless
+    /// of `COUNT`. Redis does the same, and programs that ignore the cursor rely on it.
+    pub(super) fn page<'v>(
         &self,
         cursors: &Cursors,
-        mut all: impl Iterator<Item = T>,
-        name_of: impl Fn(&T) -> &[u8],
+        elements: ChildrenRef<'v>,
+        is_compact: impl FnOnce(ChildrenRef<'v>) -> bool,
         reply: &mut Reply,
-    ) -> Vec<T> {
-        let mut page: Vec<T> = all.by_ref().take(self.count).collect();
-        let last = page.last().filter(|_| all.next().is_some());
-        begin_reply(cursors, last.map(&name_of), reply);
-        page.retain(|item| self.matches(name_of(item)));
+    ) -> Vec<(&'v [u8], NodeRef<'v>)> {
+        let is_whole = self.after.is_none() && is_compact(elements);
+        let count = if is_whole { elements.len() } else { self.count };
+        let mut rest = elements.iter_from(self.from());
+        let mut page: Vec<_> = rest.by_ref().take(count).collect();
+        let last = page.last().filter(|_| rest.next().is_some());
+        begin_reply(cursors, last.map(|(name, _)| *name), reply);
+        page.retain(|(name, _)| self.matches(name));
         page
     }
 
