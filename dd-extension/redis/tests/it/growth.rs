@@ -103,6 +103,26 @@ async fn xadd_needs_few_allocations() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lpos_reads_no_more_than_maxlen_elements() {
+    const LEN: usize = 2000;
+    if !is_isolated("lpos_reads_no_more_than_maxlen_elements") {
+        return;
+    }
+    let served = Served::alone().await;
+    let mut client = served.connect();
+    client.ask(&format!("RPUSH l end{} end", " v".repeat(LEN)));
+    for (command, reply) in [
+        ("LPOS l none COUNT 1 MAXLEN 10", "*[]"),
+        ("LPOS l end COUNT 0 MAXLEN 10", "*[:0]"),
+        ("LPOS l end COUNT 0 RANK -1 MAXLEN 10", "*[:2001]"),
+    ] {
+        assert_eq!(client.ask(command), reply, "{command}");
+        let count = allocations(&mut client, command);
+        assert!(count < LEN / 10, "{command}: {count}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bitmap_reads_do_not_build_the_whole_string() {
     if !is_isolated("bitmap_reads_do_not_build_the_whole_string") {
         return;

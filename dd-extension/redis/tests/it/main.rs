@@ -30,6 +30,7 @@ mod memory_pressure;
 mod message_relay;
 mod monitor;
 mod pair;
+mod random_picks;
 mod replies;
 mod rewrite;
 mod scripts;
