@@ -165,6 +165,27 @@ fn refused_clients_are_logged_counted_and_a_problem() {
 }
 
 #[test]
+fn messages_beyond_the_quota_are_counted_and_a_problem() {
+    const METRIC: &str = "dd_redis_unrelayed_messages_total";
+    let options = ["--max-memory", "10MB"];
+    let a = Node::start("a", &[&options[..], &["--bootstrap"]].concat());
+    let seed = ["--seed", a.program.address()];
+    let _b = Node::start("b", &[&options[..], &seed].concat());
+    let mut client = a.connect();
+    wait_until("the node is healthy", || a.check().0 == Some(0));
+    assert_eq!(a.metric(METRIC), 0);
+    let publish = format!("PUBLISH news {}", "x".repeat(50_000));
+    wait_until("a message is not relayed", || {
+        client.ask(&publish).unwrap();
+        a.metric(METRIC) > 0
+    });
+    assert_eq!(a.metric(METRIC), 1);
+    let (code, printed) = a.check();
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(printed.contains("pub/sub messages"), "{printed}");
+}
+
+#[test]
 fn a_grant_of_an_unknown_command_is_logged_by_its_position() {
     let users = tempfile::NamedTempFile::new().unwrap();
     fs::write(&users, "\nuser default on nopass +hunter2 +@all").unwrap();

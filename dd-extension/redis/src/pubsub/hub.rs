@@ -16,6 +16,7 @@ use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
 use crate::pubsub::quota::MessageQuota;
 use crate::pubsub::relay::Relay;
 use crate::pubsub::subscriber_counts;
+use crate::pubsub::unrelayed::Unrelayed;
 
 /// The pub/sub state that all clients share.
 pub(crate) struct PubSub {
@@ -23,8 +24,7 @@ pub(crate) struct PubSub {
     horizon: Arc<ExpiryHorizon>,
     pub(crate) channels: Arc<Channels>,
     pub(crate) message_quota: MessageQuota,
-    /// The number of messages that were not stored for other nodes, for lack of room.
-    pub(crate) unrelayed: AtomicU64,
+    pub(crate) unrelayed: Arc<Unrelayed>,
     events: Arc<Events>,
     last_message: AtomicU64,
     tasks: Mutex<PubSubTasks>,
@@ -63,12 +63,14 @@ impl PubSub {
         memory: &Memory,
         enabled_events: EventKinds,
     ) -> Self {
+        let unrelayed = Arc::<Unrelayed>::default();
+        store.by_bytes().add_reporter(&unrelayed);
         Self {
             store: store.clone(),
             horizon: Arc::clone(horizon),
             channels: Arc::new(Channels::new(memory.clone())),
             message_quota: MessageQuota::default(),
-            unrelayed: AtomicU64::new(0),
+            unrelayed,
             events: Arc::default(),
             last_message: AtomicU64::new(0),
             tasks: Mutex::new(PubSubTasks {
@@ -90,10 +92,7 @@ impl PubSub {
             self.events
                 .publish(events, self.enabled_events(), &self.channels);
         }
-        if effects.unrelayed > 0 {
-            self.unrelayed
-                .fetch_add(effects.unrelayed, Ordering::Relaxed);
-        }
+        self.unrelayed.record(effects.unrelayed);
         for (channel, text) in &effects.messages {
             self.channels.deliver(channel, text);
         }

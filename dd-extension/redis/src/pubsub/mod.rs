@@ -9,3 +9,4 @@ pub(crate) mod notifications;
 pub(crate) mod quota;
 pub(crate) mod relay;
 pub(crate) mod subscriber_counts;
+mod unrelayed;

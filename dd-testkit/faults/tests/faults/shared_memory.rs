@@ -90,6 +90,40 @@ fn a_full_store_only_refuses_a_message_that_somebody_could_miss() {
 }
 
 #[test]
+fn messages_beyond_the_quota_are_reported_before_a_restart_makes_them_fail() {
+    with_cache().run(async |cluster| {
+        let is_reported =
+            async |cluster: &Script| has_problem(cluster, 0, ProblemKind::MessagesUnrelayed).await;
+        let publish = format!("PUBLISH news {}", "x".repeat(10_000));
+        cluster.call(0, &publish).await;
+        assert!(!is_reported(cluster).await);
+
+        // Twice the quota. Some messages fit whenever older ones expire, which must not clear the
+        // problem.
+        for second in 0..100 {
+            for _ in 0..3 {
+                cluster.call(0, &publish).await;
+            }
+            cluster.wait(1).await;
+            assert!(second < 10 || is_reported(cluster).await, "{second}");
+        }
+        for _ in 0..20 {
+            cluster.call(0, &publish).await;
+        }
+        cluster.stop(2).await;
+        cluster.wait(1).await;
+        assert!(is_refused(cluster, &[&*publish; 20].join("\n")).await);
+        cluster.start(2);
+
+        cluster.wait(45).await;
+        assert!(is_reported(cluster).await);
+        cluster.wait(15).await;
+        cluster.call(0, &publish).await;
+        assert!(!is_reported(cluster).await);
+    });
+}
+
+#[test]
 fn a_reduced_cache_is_reported_and_regrows_within_seconds() {
     with_cache().run(async |cluster| {
         cluster.stop(0).await;
