@@ -4,12 +4,12 @@ use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crdt_core::ReplicaId;
+use crdt_core::{ReplicaId, holds};
 use dd_gossip::{Term, TermView};
-use dd_store::{FollowedRole, PrimaryOutage, PrimaryStatus, Store, UpdateError};
+use dd_store::{FollowedRole, Member, PrimaryOutage, PrimaryStatus, Store, UpdateError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::{Authenticator, Config, Route};
 
@@ -81,15 +81,54 @@ impl Candidate {
         }
     }
 
-    /// Writes the term after `last`, if a majority read shows that no other node has done so. The
-    /// read keeps a node without a majority from writing a term that would depose the primary
-    /// later.
+    /// Reads from a majority before a [claim](Self::claim), and returns whether that worked. This
+    /// keeps a node without a majority from writing a term that would depose the primary later.
+    ///
+    /// A node that is cut off may take the term's holder for down first, and the rest of its
+    /// majority a few seconds later. If it returns in between, any member can answer the read
+    /// before the holder is heard again. So if we seem to have been cut off, we give the holder
+    /// time, and read again. That happens only once, or a bad network would prevent all elections.
+    ///
+    /// The caller must follow the term meanwhile, and only claim it if it has remained vacant.
+    pub(crate) async fn prepare_claim(&self) -> bool {
+        let began = Instant::now();
+        if !self.read_majority().await {
+            return false;
+        }
+        let return_time = self.config.return_time();
+        let was_cut_off =
+            began.elapsed() > self.config.probe || self.store.majority_up_for() < return_time;
+        if was_cut_off
+            && self.may_holder_run().await
+            && holds!("returning-candidate-waits-for-the-holder")
+        {
+            sleep(return_time).await;
+            return self.read_majority().await;
+        }
+        true
+    }
+
+    async fn read_majority(&self) -> bool {
+        let read = self.store.refreshed(self.config.quorum()).await;
+        read.inspect_err(|error| log!(debug, %error, "failed to reach a majority for an election"))
+            .is_ok()
+    }
+
+    /// Returns `true` if only the failure detector says that the term is vacant.
+    async fn may_holder_run(&self) -> bool {
+        let view = self.term().await;
+        view.term.is_some_and(|term| {
+            let is_holder = |it: &Member| it.node == term.node && it.state.is_member();
+            !term.is_resigned
+                && view.running.is_none_or(|it| it == term.process)
+                && self.store.election_members().iter().any(is_holder)
+        })
+    }
+
+    /// Writes the term after `last`, unless another node has done so. Call
+    /// [`prepare_claim`](Self::prepare_claim) first.
     pub(crate) async fn claim(&self, last: Option<&Term>) -> Option<Term> {
         let Self { store, config, .. } = self;
-        if let Err(error) = store.refreshed(config.quorum()).await {
-            log!(debug, %error, "failed to reach a majority for an election");
-            return None;
-        }
         let view = self.term().await;
         if view.term.as_ref() != last || view.outdated.is_some() {
             return None;

@@ -24,7 +24,7 @@ pub(crate) const CLAIM_STEP_TIME: Duration = Duration::from_millis(1500);
 /// two rounds of confirmation. A link is only an excuse if it is too slow for these.
 const FRAMES_IN_A_ROW: u32 = 7;
 /// Time in which two nodes reconnect and exchange what they missed, once their link works again.
-const RECOVERY_TIME: Duration = Duration::from_secs(1);
+pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(1);
 /// Time in which a node that is connected to a peer must notice that its clock is wrong.
 const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(2);
 /// The shortest cut for which a primary may hand over. It waits for 12 s without a beat, but the

@@ -146,6 +146,14 @@ impl Network {
             .then_some("the link is cut")
     }
 
+    /// Returns when the latest cut between `a` and `b` ended: zero if there was none, and
+    /// `Duration::MAX` if it goes on.
+    pub(crate) fn healed_at(&self, a: &NodeId, b: &NodeId) -> Duration {
+        let mut state = self.state.lock();
+        let ends = [(a, b), (b, a)].map(|(from, to)| Some(state.record(from, to).cuts.last()?.end));
+        ends.into_iter().flatten().max().unwrap_or_default()
+    }
+
     /// Returns `true` if, at `since` or later, the link between `a` and `b` had been cut for
     /// `time`.
     pub(crate) fn was_cut_for(

@@ -57,7 +57,16 @@ impl Campaign {
     pub(super) async fn win(mut self) -> LeaderGuard {
         loop {
             let last = self.wait_for_turn().await;
-            let Some(term) = self.candidate.claim(last.as_ref()).await else {
+            let is_taken = |view: &RoleView| view.vacant_since.is_none() || view.term != last;
+            let claimed = tokio::select! {
+                biased;
+                _ = self.role.wait_for(is_taken) => continue,
+                is_prepared = self.candidate.prepare_claim() => match is_prepared {
+                    true => self.candidate.claim(last.as_ref()).await,
+                    false => None,
+                },
+            };
+            let Some(term) = claimed else {
                 self.role.restart_turns();
                 sleep(POLL_INTERVAL).await;
                 continue;

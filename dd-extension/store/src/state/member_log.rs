@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
-use dd_gossip::{Member, MemberState, NodeId, Time};
+use dd_gossip::{Member, MemberState, NodeId, Side, Time};
 
 /// Maximum number of events to keep.
 pub(crate) const MAX_EVENTS: usize = 256;
@@ -34,6 +34,8 @@ pub(crate) struct MemberLog {
     down: BTreeMap<NodeId, (Time, Option<Time>)>,
     /// When this node became the only one that is up, if it still is.
     alone: Option<SystemTime>,
+    /// Since when a majority has been up, if it still is. Suspected members don't count.
+    majority_up: Option<Time>,
 }
 
 impl MemberLog {
@@ -45,6 +47,10 @@ impl MemberLog {
         self.alone
     }
 
+    pub(crate) fn majority_up_since(&self) -> Option<Time> {
+        self.majority_up
+    }
+
     /// Records the current member states. The states at store startup produce no events.
     pub(crate) fn record(&mut self, now: Time, local: &NodeId, members: &[Member]) {
         let is_start = !std::mem::replace(&mut self.has_started, true);
@@ -53,6 +59,10 @@ impl MemberLog {
             true => None,
             false => self.alone.or_else(|| Some(SystemTime::now())),
         };
+        let current = members.iter().filter(|member| member.state.is_member());
+        let up = current.clone().filter(|it| it.state == MemberState::Up);
+        let has_majority = Side::new(up.count(), current.count()).is_majority();
+        self.majority_up = has_majority.then(|| self.majority_up.unwrap_or(now));
         for member in members.iter().filter(|member| member.node != *local) {
             let (node, state) = (&member.node, member.state);
             let before = self.states.insert(node.clone(), state);

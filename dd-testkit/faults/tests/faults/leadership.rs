@@ -14,14 +14,14 @@ use crate::numbered;
 /// The nodes take their turns for this role in the order of their numbers.
 const ROLE: Role = Role::new("planner-117");
 
-fn durable(size: usize) -> Scenario {
+pub(crate) fn durable(size: usize) -> Scenario {
     Scenario::new(size).configure(|it| it.durability = Durability::Acknowledged)
 }
 
-struct Campaign(JoinHandle<LeaderGuard>);
+pub(crate) struct Campaign(JoinHandle<LeaderGuard>);
 
 impl Campaign {
-    async fn begin(cluster: &Script, node: usize) -> Self {
+    pub(crate) async fn begin(cluster: &Script, node: usize) -> Self {
         Self::of(ROLE, cluster, node).await
     }
 
@@ -36,7 +36,7 @@ impl Campaign {
             .await
     }
 
-    async fn wins_within(self, seconds: u64) -> LeaderGuard {
+    pub(crate) async fn wins_within(self, seconds: u64) -> LeaderGuard {
         let outcome = timeout(Duration::from_secs(seconds), self.0).await;
         outcome
             .expect("the node is elected in time")

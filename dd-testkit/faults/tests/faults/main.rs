@@ -26,6 +26,7 @@ mod primary_outages;
 mod primary_pipelines;
 mod registry;
 mod restarts;
+mod returning_nodes;
 mod rolling_restart;
 mod saturated_link;
 mod shared_memory;
