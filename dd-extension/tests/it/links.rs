@@ -253,6 +253,23 @@ mod slow {
     }
 
     #[tokio::test]
+    async fn nodes_that_move_on_a_link_meet_at_their_seeds() {
+        let directory = tempfile::tempdir().unwrap();
+        let hub = Hub::new(HubFaults::default());
+        for (starts, host) in (1..).zip(["old", "new"]) {
+            let config = |name: &str| {
+                let (link, outgoing, incoming) = PacketLink::new(format!("{name}@{host}"));
+                hub.attach(link.address(), outgoing, incoming);
+                let others = NAMES.iter().filter(|other| **other != name);
+                let seeds = others.map(|other| format!("{other}@{host}"));
+                let config = seeds.fold(config(name).over(link), ClusterConfig::seed);
+                config.data(directory.path().join(name))
+            };
+            count_start(start_all(config).await, starts).await;
+        }
+    }
+
+    #[tokio::test]
     async fn a_clone_at_another_address_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let (hub, path) = (Hub::new(HubFaults::default()), directory.path());

@@ -86,14 +86,58 @@ fn nodes_that_move_find_each_other_again() {
     assert!(!reports_no_seed(&data("b")));
 }
 
+/// Starts a node that has moved, and returns once its status says that it waits for its seeds.
+fn start_waiting(name: &str, data: &Path, more: &[&str]) -> Process {
+    let options = dev(name, &[&["--data", data.to_str().unwrap()], more].concat());
+    let node = Process::start(&mut command(&options), Some).unwrap();
+    wait_until("the node says why it waits", || {
+        let status = ask(data, &["status"]);
+        assert!(status.stdout.is_empty(), "the node has started");
+        String::from_utf8_lossy(&status.stderr).contains("waits up to a minute")
+    });
+    node
+}
+
 #[test]
-fn a_node_that_moves_with_an_outdated_seed_keeps_its_members() {
+fn a_node_that_moves_dials_a_seed_at_which_it_knows_no_member() {
     let folder = tempfile::tempdir().unwrap();
-    let (_a, mut b) = pair(folder.path());
+    let (mut a, mut b) = pair(folder.path());
+    let data = |name| folder.path().join(name);
+    a.kill();
     b.kill();
-    let outdated = free_address().unwrap().to_string();
-    let mut b = start("b", &folder.path().join("b"), &["--seed", &outdated]);
+    // Only b can make the connection.
+    let [new, outdated] = [(); 2].map(|()| free_address().unwrap().to_string());
+    let _a = start_waiting("a", &data("a"), &["--listen", &new, "--seed", &outdated]);
+    let mut b = start("b", &data("b"), &["--seed", &new, "--seed", &outdated]);
     b.ask_until("status", |status| status.contains("a:up:equal"));
+}
+
+#[test]
+fn a_clone_that_only_sees_its_sibling_waits_for_it_also_after_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut a, mut b) = pair(folder.path());
+    let data = |name| folder.path().join(name);
+    copy(&data("a"), &data("clone-a"));
+    copy(&data("b"), &data("clone-b"));
+    // The clone of a can't find its original.
+    a.kill();
+    let [own, sibling] = [(); 2].map(|()| free_address().unwrap().to_string());
+    let options = ["--listen", &own, "--seed", &sibling];
+    let members = || std::fs::read_to_string(data("clone-a").join("members")).unwrap();
+    let saved = members();
+    let mut clone = start_waiting("a", &data("clone-a"), &options);
+    clone.kill().unwrap();
+    let mut clone = start_waiting("a", &data("clone-a"), &options);
+    assert_eq!(members(), saved);
+
+    let options = ["--listen", &sibling, "--seed", &sibling];
+    let mut sibling = start("b", &data("clone-b"), &options);
+    assert!(clone.line().unwrap().starts_with("ok a of"));
+    clone.say("set motto staging").unwrap();
+    sibling.ask_until("get motto", |it| it.ends_with("staging"));
+    wait_until("the clone saves its members", || members() != saved);
+    assert!(!members().contains(b.address()), "{}", members());
+    b.answers(&[("get motto", "ok lww_register production")]);
 }
 
 #[test]

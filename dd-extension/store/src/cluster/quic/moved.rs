@@ -7,9 +7,17 @@
 //! | --- | --- | --- |
 //! | Include itself, and no other member | Forgets the saved addresses | The same |
 //! | None | Forgets them | Keeps them |
-//! | Any others | Refuses to join | Keeps them, because the seeds may be outdated |
+//! | Include another saved member | Refuses to join | Keeps them |
+//! | Any others | Refuses to join | Waits |
 //!
-//! In Kubernetes, a pod starts before its Service resolves, so the node first waits for that.
+//! In the last case, the seeds may be outdated, or lead to members that have moved too, or to the
+//! other clones. In Kubernetes, they may also not list this pod yet. So the node dials them, and
+//! keeps resolving them until another row applies. It forgets the saved addresses if a member
+//! connects, and falls back to them after [`MAX_WAIT`]. A node whose original answers dials
+//! nothing, and only waits for seeds that don't resolve.
+//!
+//! The membership protocol and the store start afterwards. A waiting node therefore neither gossips
+//! nor overwrites the saved addresses, and waits again if it is restarted.
 //!
 //! An empty address is saved like any other, is never dialled, and loses to a real one when rosters
 //! merge. A clone thus stays apart after a restart, and a moved node learns the addresses again.
@@ -18,26 +26,31 @@
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
-use dd_gossip::{Member, NodeId};
+use dd_gossip::{AddressError, Member, NodeId, Transport};
 use dd_transport_quic::QuicTransport;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::Members;
+use super::{Members, PROGRESS_INTERVAL};
 use crate::cluster::error::JoinError;
 use crate::data_dir::DataDir;
 
 /// How long a node resolves its seeds, and how long it looks for its original.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node waits for seeds that don't resolve. Their names may have been retired.
-const MAX_LOOKUP_WAIT: Duration = Duration::from_secs(60);
+/// How long a node waits for its seeds to lead to itself or to a member. They may be outdated.
+const MAX_WAIT: Duration = Duration::from_secs(60);
 const LOOKUP_INTERVAL: Duration = Duration::from_millis(500);
 const WAITING: &str = "this node's address has changed, so it waits up to a minute until its seeds \
-                       resolve or a member connects: check the names of the seeds";
+                       lead to a member or to itself: check the seeds";
+const FORGETTING: &str =
+    "this node's address has changed, so it only looks for its members at its seeds";
 
-/// What a starting node can find out about its network. It accepts no connections yet.
+/// What a starting node can find out about its network. It has no peers until it is
+/// [opened](Self::open).
 pub(super) trait Network {
     /// Returns the sockets that `address` leads to, or none if it can't be resolved.
     async fn resolve(&self, address: &str) -> Vec<String>;
@@ -46,8 +59,11 @@ pub(super) trait Network {
 
     async fn has_namesake_at(&self, address: &str) -> bool;
 
-    /// Starts to accept connections, and waits until one of `nodes` has connected.
-    async fn accept_any(&self, nodes: &[NodeId]);
+    /// Starts to dial `seeds`, and to accept connections.
+    fn open(&mut self, seeds: &[String]) -> Result<(), AddressError>;
+
+    /// Waits until one of `nodes` is connected.
+    async fn connected_to_any(&self, nodes: &[NodeId]);
 }
 
 impl Network for QuicTransport {
@@ -67,8 +83,12 @@ impl Network for QuicTransport {
         self.has_namesake_at(address).await
     }
 
-    async fn accept_any(&self, nodes: &[NodeId]) {
+    fn open(&mut self, seeds: &[String]) -> Result<(), AddressError> {
         self.start_accepting();
+        seeds.iter().try_for_each(|seed| self.seed(seed))
+    }
+
+    async fn connected_to_any(&self, nodes: &[NodeId]) {
         self.connected_to_any(nodes).await;
     }
 }
@@ -89,8 +109,10 @@ impl Seeds {
         self.has_self && !self.has_member && (self.is_resolved || !is_copy)
     }
 
+    /// Returns whether the node has to wait. A copy is refused unless the seeds are its own, so it
+    /// only waits until they resolve.
     fn are_undecided(self, is_copy: bool) -> bool {
-        !self.is_resolved && !self.has_member && !self.are_own(is_copy)
+        !(self.has_member || self.are_own(is_copy) || is_copy && self.is_resolved)
     }
 }
 
@@ -100,7 +122,7 @@ pub(super) async fn check_move(
     saved: &mut [Member],
     members: &Members,
     folder: &DataDir,
-    network: &impl Network,
+    network: &mut impl Network,
     progress: Option<&watch::Sender<String>>,
 ) -> Result<(), JoinError> {
     let Members::Found {
@@ -124,11 +146,14 @@ pub(super) async fn check_move(
         folder.write_copy_marker()?;
         is_copy = true;
     }
+    // Without seeds, or without an address to fall back to, there is nothing to wait for.
+    let is_dialled =
+        |it: &Member| it.node != *node && it.state.is_member() && !it.address.is_empty();
+    let has_choice = is_copy || !seeds.is_empty() && saved.iter().any(is_dialled);
     let mut is_connected = false;
-    if !was_refused && found.are_undecided(is_copy) {
-        log!(warn, %node, ?seeds, "{WAITING}");
-        if let Some(progress) = progress {
-            progress.send_replace(WAITING.to_owned());
+    if !was_refused && has_choice && found.are_undecided(is_copy) {
+        if !is_copy {
+            network.open(seeds).map_err(JoinError::Seed)?;
         }
         let lookups = async {
             while found.are_undecided(is_copy) {
@@ -139,13 +164,17 @@ pub(super) async fn check_move(
         let names: Vec<_> = saved.iter().map(|member| member.node.clone()).collect();
         is_connected = tokio::select! {
             biased;
-            _ = timeout(MAX_LOOKUP_WAIT, lookups) => false,
-            () = network.accept_any(&names), if !is_copy => true,
+            never = report_wait(node, seeds, progress) => match never {},
+            _ = timeout(MAX_WAIT, lookups) => false,
+            () = network.connected_to_any(&names), if !is_copy => true,
         };
     }
     // A member that has connected may be a clone too. Either way, it has the right addresses.
     if found.are_own(is_copy) || is_connected || is_copy && seeds.is_empty() {
-        log!(warn, %node, %previous, "this node's address has changed, so it only looks for its members at its seeds");
+        match is_copy {
+            true => log!(warn, %node, %previous, "{FORGETTING}"),
+            false => log!(info, %node, %previous, "{FORGETTING}"),
+        }
         saved.iter_mut().for_each(|member| member.address.clear());
         folder.remove_copy_marker()?;
     } else if is_copy {
@@ -156,6 +185,22 @@ pub(super) async fn check_move(
         });
     }
     Ok(())
+}
+
+/// Says why `node` is waiting. That only becomes a warning if the wait drags on, because it is
+/// usual when all nodes restart at new addresses.
+async fn report_wait(
+    node: &NodeId,
+    seeds: &[String],
+    progress: Option<&watch::Sender<String>>,
+) -> Infallible {
+    if let Some(progress) = progress {
+        progress.send_replace(WAITING.to_owned());
+    }
+    log!(info, %node, ?seeds, "{WAITING}");
+    sleep(PROGRESS_INTERVAL).await;
+    log!(warn, %node, ?seeds, "{WAITING}");
+    pending().await
 }
 
 async fn classify(
