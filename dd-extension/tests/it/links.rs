@@ -13,6 +13,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
 use crate::node::{Node, agree, cluster_id, id, problems_of, soon, until};
+use crate::warnings::Warnings;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
@@ -147,6 +148,40 @@ async fn a_store_restarts_on_its_link() {
             .await
             .unwrap();
     replicate(&nodes, 10).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_failure_or_a_long_stop_is_logged_as_a_warning() {
+    let (hub, mut nodes) = start_with(HubFaults::default()).await;
+    let warnings = Warnings::containing("");
+    let _here = tracing::subscriber::set_default(warnings.clone());
+    let count = |text| {
+        let all = warnings.0.lock().unwrap();
+        all.iter().filter(|it| it.contains(text)).count()
+    };
+    // In the second round, `a` is left without any peer.
+    for (kept, seconds, down) in [(2, 12, 0), (1, 50, 0), (2, 70, 2), (2, 0, 2)] {
+        for node in nodes.drain(kept..) {
+            node.dd.stop().await.unwrap();
+        }
+        sleep(Duration::from_secs(seconds)).await;
+        for name in &NAMES[kept..] {
+            let cluster = soon(Cluster::join(over(&hub, name, "host"))).await.unwrap();
+            nodes.push(Node::start(cluster, StoreConfig::default()).await);
+        }
+        sleep(Duration::from_secs(15)).await;
+        let counts = ["a member is down", "a member is up again", ""].map(count);
+        assert_eq!(counts, [down, down, 2 * down], "{:?}", warnings.0);
+    }
+
+    // A planned restart does not hide a failure soon after it.
+    hub.set_faults(HubFaults {
+        loss_percent: 100,
+        ..HubFaults::default()
+    });
+    warnings.0.lock().unwrap().clear();
+    sleep(Duration::from_secs(12)).await;
+    assert_eq!(count("member=c"), 2, "{:?}", warnings.0);
 }
 
 #[tokio::test(start_paused = true)]

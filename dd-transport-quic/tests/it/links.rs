@@ -186,6 +186,7 @@ async fn messages_speak_of_the_link_and_not_of_udp() {
     connect(&mut a, &mut b).await;
     hub.set_faults(OUTAGE);
     let lost = a.disconnected("b").await;
+    tokio::time::sleep(dd_gossip::RESTART_GRACE_PERIOD).await;
     let (whom, unanswered) = a.refused().await;
     assert_eq!(whom, "b at b");
     for reason in [lost, unanswered] {

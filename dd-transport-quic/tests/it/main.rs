@@ -11,6 +11,7 @@ mod dates;
 mod enrolment;
 mod flow;
 mod hostile;
+mod late_replies;
 mod links;
 mod node;
 mod pairs;

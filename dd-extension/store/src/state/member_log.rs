@@ -2,15 +2,12 @@
 //! it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use dd_gossip::{Member, MemberState, NodeId, Side, Time};
+use dd_gossip::{Member, MemberState, NodeId, RESTART_GRACE_PERIOD, Side, Time};
 
 /// Maximum number of events to keep.
 pub(crate) const MAX_EVENTS: usize = 256;
-/// How long we wait before logging a member that this process has not seen alive. It may just be
-/// connecting. A member that was alive is logged as soon as it is down.
-const DOWN_WARNING_DELAY: Duration = Duration::from_secs(60);
 
 /// A change in a member's state, as observed by this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +29,8 @@ pub(crate) struct MemberLog {
     has_started: bool,
     /// For each member that is down: when it went down, and when to log that, unless we have.
     down: BTreeMap<NodeId, (Time, Option<Time>)>,
+    /// When each member shut down on purpose, unless it has connected since.
+    stopped: BTreeMap<NodeId, Time>,
     /// When this node became the only one that is up, if it still is.
     alone: Option<SystemTime>,
     /// Since when a majority has been up, if it still is. Suspected members don't count.
@@ -49,6 +48,17 @@ impl MemberLog {
 
     pub(crate) fn majority_up_since(&self) -> Option<Time> {
         self.majority_up
+    }
+
+    /// Records that `node` has shut down on purpose, so that a planned restart causes no warning.
+    pub(crate) fn record_stop(&mut self, now: Time, node: &NodeId) {
+        if self.states.contains_key(node) {
+            self.stopped.insert(node.clone(), now);
+        }
+    }
+
+    pub(crate) fn record_connection(&mut self, node: &NodeId) {
+        self.stopped.remove(node);
     }
 
     /// Records the current member states. The states at store startup produce no events.
@@ -78,9 +88,11 @@ impl MemberLog {
             }
             match state {
                 MemberState::Down => {
-                    let due = match before.is_some_and(|before| before.is_alive()) {
-                        true => now,
-                        false => now + DOWN_WARNING_DELAY,
+                    let due = match self.stopped.get(node) {
+                        Some(at) => *at + RESTART_GRACE_PERIOD,
+                        None if before.is_some_and(|before| before.is_alive()) => now,
+                        // This process has not seen the member alive, so it may just be connecting.
+                        None => now + RESTART_GRACE_PERIOD,
                     };
                     self.down.entry(node.clone()).or_insert((now, Some(due)));
                 }
@@ -103,6 +115,8 @@ impl MemberLog {
         self.states
             .retain(|node, _| members.iter().any(|member| member.node == *node));
         self.down.retain(|node, _| self.states.contains_key(node));
+        self.stopped
+            .retain(|node, _| self.states.contains_key(node));
     }
 
     pub(crate) fn is_any_down(&self) -> bool {
@@ -127,6 +141,8 @@ impl MemberLog {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

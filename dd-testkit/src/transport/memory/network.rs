@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::Waker;
 
 use bytes::Bytes;
-use dd_gossip::{NodeId, SendError, TransportEvent, TransportStats};
+use dd_gossip::{NodeId, PEER_SHUT_DOWN, SendError, TransportEvent, TransportStats};
 
 /// Identifies a transport within its network.
 pub(super) type PortId = u64;
@@ -231,7 +231,7 @@ impl Network {
         }
         for link in links.into_values() {
             // Accepted frames stay in the peer's queue, ahead of the `Disconnected`.
-            self.end(link.peer, &own, "the peer shut down");
+            self.end(link.peer, &own, PEER_SHUT_DOWN);
         }
     }
 

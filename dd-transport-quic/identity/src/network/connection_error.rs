@@ -1,6 +1,7 @@
 //! Turns quinn and TLS errors into readable messages that suggest a remedy.
 
 use crdt_core::printable;
+use dd_gossip_types::PEER_SHUT_DOWN;
 use quinn::{ConnectionError, TransportErrorCode};
 
 use crate::network::close_code::{CloseCode, MAX_REASON};
@@ -15,7 +16,7 @@ pub fn connection_error(error: &ConnectionError) -> String {
             let reason = peer_text(&close.reason);
             let code = close.error_code;
             if CloseCode::Bye.is(code) {
-                "the peer shut down".to_owned()
+                PEER_SHUT_DOWN.to_owned()
             } else if CloseCode::Dropped.is(code) {
                 "the peer stopped without a clean close".to_owned()
             } else if CloseCode::Refused.is(code) || CloseCode::Namesake.is(code) {
