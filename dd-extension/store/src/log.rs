@@ -129,6 +129,7 @@ mod tests {
             "dd_extension::cluster::quic",
             "dd_extension::cluster::quic::credentials",
             "dd_extension::cluster::quic::moved",
+            "dd_extension::cluster::transport_health",
             "dd_extension::data_dir",
             "dd_extension::data_dir::notes",
             "dd_extension::disk::backup",
