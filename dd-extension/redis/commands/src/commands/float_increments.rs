@@ -133,7 +133,8 @@ fn rounded(by: impl Display) -> Option<i128> {
     billionths(format!("{by:.9}").as_bytes()).filter(|by| *by != 0)
 }
 
-/// Returns whether a counter whose sum is `added` has room for `by`.
+/// Returns whether a counter whose sum is `added` has room for `by`. That assumes that the shares of
+/// the replicas don't cancel each other out, because each saturates by itself.
 fn fits(added: i128, by: i128) -> bool {
     by == 0 || added.saturating_add(by).unsigned_abs() < COUNTER_CAPACITY
 }
