@@ -57,6 +57,13 @@ impl MemberLog {
         }
     }
 
+    /// Returns `true` if so many members have shut down on purpose that the rest are no majority.
+    pub(crate) fn is_cluster_stopping(&self) -> bool {
+        let others = self.states.iter().filter(|(_, state)| state.is_member());
+        let running = others.clone().filter(|it| !self.stopped.contains_key(it.0));
+        !Side::new(running.count() + 1, others.count() + 1).is_majority()
+    }
+
     pub(crate) fn record_connection(&mut self, node: &NodeId) {
         self.stopped.remove(node);
     }
@@ -144,6 +151,20 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn the_cluster_is_only_stopping_once_no_majority_is_left() {
+        let up = |name: &str| Member::new(name.parse().unwrap(), name.into(), 1, MemberState::Up);
+        let members = ["a", "b", "c"].map(up);
+        let mut log = MemberLog::default();
+        log.record(Time::ZERO, &members[0].node, &members);
+        log.record_stop(Time::ZERO, &members[1].node);
+        assert!(!log.is_cluster_stopping());
+        log.record_stop(Time::ZERO, &members[2].node);
+        assert!(log.is_cluster_stopping());
+        log.record_connection(&members[1].node);
+        assert!(!log.is_cluster_stopping());
+    }
 
     #[test]
     fn a_failure_is_logged_once_and_old_events_are_dropped() {
