@@ -304,6 +304,59 @@ mod slow {
         }
     }
 
+    /// Returns the settings of the node `name` at a new address, with `seed` as its only seed.
+    fn moved(hub: &Hub, name: &str, seed: &str) -> ClusterConfig {
+        let (link, outgoing, incoming) = PacketLink::new(format!("{name}@new"));
+        hub.attach(link.address(), outgoing, incoming);
+        config(name).over(link).seed(seed)
+    }
+
+    async fn start(config: ClusterConfig) -> Node {
+        let cluster = Cluster::join_or_bootstrap(config).await.unwrap();
+        Node::start(cluster, StoreConfig::default()).await
+    }
+
+    #[tokio::test]
+    async fn a_moved_node_with_an_outdated_seed_rejoins_after_a_minute() {
+        let directory = tempfile::tempdir().unwrap();
+        let (hub, path) = (Hub::new(HubFaults::default()), directory.path());
+        let config = |name: &str| over(&hub, name, "host").data(path.join(name));
+        count_start(start_all(config).await, 1).await;
+        let mut nodes = soon(join_all(["b", "c"].map(|name| start(config(name))))).await;
+
+        tokio::time::pause();
+        let began = tokio::time::Instant::now();
+        let joining = Cluster::join(moved(&hub, "a", "retired@host").data(path.join("a")));
+        let cluster = joining.await.unwrap();
+        assert_eq!(began.elapsed().as_secs() / 10, 6);
+        tokio::time::resume();
+        nodes.push(Node::start(cluster, StoreConfig::default()).await);
+        soon(nodes[2].store.ready()).await.unwrap();
+        count_start(nodes, 2).await;
+    }
+
+    #[tokio::test]
+    async fn nodes_that_move_together_report_the_member_that_they_have_forgotten() {
+        let directory = tempfile::tempdir().unwrap();
+        let (hub, path) = (Hub::new(HubFaults::default()), directory.path());
+        let config = |name: &str| over(&hub, name, "host").data(path.join(name));
+        count_start(start_all(config).await, 1).await;
+        let pair = [("a", "b@new"), ("b", "a@new")];
+        let pair = pair.map(|(name, seed)| start(moved(&hub, name, seed).data(path.join(name))));
+        let nodes = soon(join_all(pair)).await;
+        let remedy = soon(async {
+            loop {
+                let mut problems = nodes[0].store.problems().unwrap().into_iter();
+                if let Some(problem) = problems.find(|it| it.text == "c is down") {
+                    return problem.remedy;
+                }
+                sleep(Duration::from_millis(100)).await;
+            }
+        });
+        let remedy = remedy.await;
+        assert!(remedy.contains("forgotten its address"), "{remedy}");
+    }
+
     #[tokio::test]
     async fn a_clone_at_another_address_is_refused() {
         let directory = tempfile::tempdir().unwrap();
