@@ -2,6 +2,8 @@
 //!
 //! This is a separate binary with a single test, because the counting allocator is process-wide.
 
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
+
 use std::alloc::System;
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ fn set_timeout(net: &mut Net, prefix: &str, seconds: Option<u64>) {
     let (now, timeout) = (net.now, seconds.map(Duration::from_secs));
     net["a"]
         .expire_idle(now, WALL, prefix.as_bytes(), timeout)
-        .unwrap();
+        .expect("the timeout is valid");
 }
 
 fn count(net: &Net, name: &str, prefix: &str) -> usize {
@@ -35,7 +35,7 @@ fn remove(net: &mut Net, name: &str, key: &str, element: &str) {
 /// Takes the events of `replica`, and returns whether any of them reports a changed key.
 fn take_changes(replica: &mut Replica) -> bool {
     let events = std::iter::from_fn(|| replica.poll_event());
-    events.fold(false, |any, it| any || matches!(it, Event::Changed(_)))
+    events.filter(|it| matches!(it, Event::Changed(_))).count() > 0
 }
 
 /// Returns three nodes with a cart that has been idle for 70 of its 80 s.
