@@ -59,8 +59,9 @@ struct Costs {
     requests_per_edit: f64,
     /// The largest ratio of the growth of the store to the saved size.
     stored_ratio: f64,
-    median_request: Duration,
-    median_allocated: usize,
+    /// The time and the allocations of all requests for one edit.
+    median_time: Duration,
+    median_allocations: usize,
     slowest_request: Duration,
     cold_request: Duration,
     cached: usize,
@@ -71,7 +72,7 @@ struct Bench {
     nodes: [Documents<Tasks>; 3],
     rng: Rng,
     device_bytes: usize,
-    /// The duration of each request, and the bytes that it allocated.
+    /// The duration of each request, and its number of allocations.
     requests: Vec<(Duration, usize)>,
 }
 
@@ -115,7 +116,7 @@ impl Bench {
             let (name, request) = (at.to_string(), device.sync_message("server"));
             let (allocations, start) = (Region::new(HEAP), Instant::now());
             let response = self.nodes[node % 3].sync(NAME, &name, &request)?;
-            let cost = (start.elapsed(), allocations.change().bytes_allocated);
+            let cost = (start.elapsed(), allocations.change().allocations);
             self.requests.push(cost);
             self.device_bytes += request.len() + response.len();
             sleep(ROUND_TRIP).await;
@@ -163,11 +164,15 @@ async fn measure(workload: Workload) -> Result<Costs> {
 
     let (mut costs, sent_before) = (Costs::default(), bench.bytes_between_nodes()?);
     (bench.device_bytes, bench.requests) = (0, Vec::new());
+    let (mut times, mut allocations) = (Vec::<Duration>::new(), Vec::<usize>::new());
     for edit in 0..workload.edits {
         let (at, random) = (bench.rng.below(DEVICES), bench.rng.next_u64());
         let task = if workload.is_contended { 0 } else { random };
         set_title(&mut devices[at], task % workload.tasks, random)?;
+        let first = bench.requests.len();
         bench.sync(at, &mut devices[at], workload.is_sticky).await?;
+        times.push(bench.requests[first..].iter().map(|it| it.0).sum());
+        allocations.push(bench.requests[first..].iter().map(|it| it.1).sum());
         if edit % (workload.edits / 100) == 0 {
             costs.saved = bench.nodes[0].save(NAME)?.len();
             let ratio = (stored() - empty_store) as f64 / costs.saved as f64;
@@ -178,12 +183,12 @@ async fn measure(workload: Workload) -> Result<Costs> {
     costs.between_nodes_per_edit = between_nodes / workload.edits as u64;
     costs.with_device_per_edit = bench.device_bytes / workload.edits;
     costs.requests_per_edit = bench.requests.len() as f64 / workload.edits as f64;
-    let (mut times, mut allocated): (Vec<_>, Vec<_>) = bench.requests.into_iter().unzip();
     times.sort();
-    allocated.sort_unstable();
-    costs.median_request = times[times.len() / 2];
-    costs.median_allocated = allocated[allocated.len() / 2];
-    costs.slowest_request = times[times.len() - 1];
+    allocations.sort_unstable();
+    costs.median_time = times[times.len() / 2];
+    costs.median_allocations = allocations[allocations.len() / 2];
+    let slowest = bench.requests.iter().map(|it| it.0).max();
+    costs.slowest_request = slowest.unwrap_or_default();
 
     let (cold, heap, start) = (open(&store, CACHE_SIZE), heap_in_use(), Instant::now());
     cold.get(NAME)?;
@@ -232,8 +237,8 @@ fn costs_stay_within_their_bounds() -> Result {
         assert!(costs.with_device_per_edit < 1000, "{costs:?}");
     }
     assert!(large.stored_ratio < 2.0, "{large:?}");
-    let (small, large) = (small.median_allocated, large.median_allocated);
-    assert!(large < small * 3 / 2, "{small} and {large} bytes");
+    let (small, large) = (small.median_allocations, large.median_allocations);
+    assert!(large < small * 3 / 2, "{small} and {large} allocations");
     check_cache_limit()
 }
 
