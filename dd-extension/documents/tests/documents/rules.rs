@@ -230,6 +230,9 @@ async fn a_node_that_catches_up_never_has_a_compaction_in_part() {
     a.update("earlier", |it| it.insert(&0, &large)).unwrap();
     put(&a, 2, &large);
     assert_eq!(raw::len(&cluster.store("a")), 1);
+    // This sync happens to send the whole value first, but only a transaction guarantees that.
+    let status = cluster.store("a").status().unwrap();
+    assert_eq!(status.replica.transactions, 1);
 
     cluster.heal();
     let mut was_syncing = false;
