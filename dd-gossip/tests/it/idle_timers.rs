@@ -178,10 +178,21 @@ fn no_key_expires_under_its_old_idle_timeout() {
             set_timeout(&mut net, prefix, *timeout);
         }
         run(&mut net, 1);
+        // The keys that a scan visits last now have the oldest timers.
+        let keys = net["a"].keys(b"cart/", None, MANY - 100);
+        for key in keys.iter().map(|key| str::from_utf8(key).unwrap()) {
+            net.write::<PnCounter>("a", key, |it| it.add(1));
+        }
         // The old timeout is over, but the node has not acted on that yet.
         net.now = net.now + Duration::from_secs(20);
         set_timeout(&mut net, prefix, timeout);
-        run(&mut net, 70);
+        // On a busy node, time passes between the steps of the scan.
+        for _ in 0..3 {
+            net.now = net.now + Duration::from_secs(1);
+            let now = net.now;
+            net["a"].handle_timeout(now);
+        }
+        run(&mut net, 67);
         assert_eq!(count(&net, "a", "cart/"), MANY, "{prefix} {timeout:?}");
         run(&mut net, 20);
         assert_eq!(count(&net, "a", "cart/"), 0, "the timers kept running");
