@@ -456,7 +456,8 @@ fn a_heal_does_not_depose_the_primary_of_the_majority() {
             // primary itself.
             cluster.heal();
             minority.iter().for_each(|node| cluster.cut(*node, primary));
-            cluster.wait(3).await;
+            // That is longer than a returning candidate waits before it claims a term.
+            cluster.wait(6).await;
             cluster.heal();
             cluster.wait(20).await;
             for node in 0..size {
