@@ -54,6 +54,8 @@ pub(crate) struct Request<'a> {
     events_before: u64,
     /// The peers that lacked a window of the node's events at that time.
     behind: Vec<usize>,
+    /// The peers that had all of them. If one has fallen silent, the node has yet to find out.
+    up_to_date: Vec<usize>,
     /// Whether the node was already slowing its writers.
     was_slowed: bool,
     /// The shortest TTL, at that time, of the values that the commands add to.
@@ -70,8 +72,10 @@ impl<'a> Request<'a> {
             event.seq -= MIN_WINDOW / 2;
             behind.extend((0..world.machines.len()).filter(|peer| !world.has_event(*peer, event)));
         }
+        let has_all = |peer: &usize| latest.is_some_and(|event| world.has_event(*peer, event));
         Self {
             node,
+            up_to_date: (0..world.machines.len()).filter(has_all).collect(),
             commands,
             sent_at: world.now(),
             events_before: latest.map_or(0, |event| event.seq),
@@ -142,8 +146,13 @@ fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
     let fills_window = request.weight(world) > MIN_WINDOW / 2;
     // The first commands of a pipeline may take what is left of a window.
     let may_be_full = request.was_slowed || request.commands.lines().count() > 1;
+    // A full store refuses the writes that would have revealed a silent peer.
+    let has_stalled = |peer: &usize| {
+        world.stayed_apart(node, *peer, cut_since)
+            && !(fills_window && request.up_to_date.contains(peer))
+    };
     let is_slowed = (0..world.machines.len())
-        .filter(|peer| *peer != node && !world.stayed_apart(node, *peer, cut_since))
+        .filter(|peer| *peer != node && !has_stalled(peer))
         .any(|peer| {
             // On a slow link, a window can be full of events that the peer already has.
             let delays_acks = world
