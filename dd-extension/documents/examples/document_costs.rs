@@ -1,7 +1,7 @@
 //! Measures what an edit of a document costs on three nodes, for the docs.
 //!
 //! ```text
-//! cargo run --profile optimized -p dd-documents --example document_costs
+//! cargo run --profile checked -p dd-documents --example document_costs
 //! ```
 
 use std::alloc::System;
@@ -212,12 +212,11 @@ fn main() -> Result {
         ids: 1000,
         is_sticky,
         is_contended,
-        ..plain(1000, 2000)
+        ..plain(1000, if is_contended { 200 } else { 2000 })
     };
     for (name, workload) in [
         ("1000 tasks", plain(1000, 4000)),
         ("10 000 tasks", plain(10_000, 20_000)),
-        ("100 000 tasks", plain(100_000, 40_000)),
         ("1000 IDs", old(false, false)),
         ("1000 IDs, one node per device", old(true, false)),
         ("an entry that 1000 IDs have overwritten", old(false, true)),
