@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dd_gossip::Changed;
-use dd_store::{Key, StoreError, UpdateError, host};
+use dd_store::{Key, StoreError, UpdateError};
 use tokio::task::JoinHandle;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
@@ -115,7 +115,7 @@ impl Task {
         }
         if self.pending.is_empty() {
             // Without random numbers, no node could have written a record.
-            let share = host::random().unwrap_or(0) % 1000;
+            let share = dd_host::random().unwrap_or(0) % 1000;
             self.due = Instant::now() + MAX_DELAY / 1000 * share as u32;
         }
         self.pending.insert(key.as_str().to_owned());

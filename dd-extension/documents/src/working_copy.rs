@@ -7,7 +7,7 @@
 use crdt_core::codec::DecodeError;
 use crdt_core::kernel::{SyncPeers, UntypedValue, ValueChange};
 use crdt_core::{ReplicaId, Shape, holds};
-use dd_store::{Snapshot, host};
+use dd_store::Snapshot;
 
 use crate::error::{DocumentError, MAX_UNMERGED_RECORDS};
 use crate::merged::{Merged, RECORD_OVERHEAD};
@@ -37,7 +37,7 @@ pub(crate) struct Author {
 
 impl Author {
     fn new() -> Result<Self, DocumentError> {
-        let random = || host::random().map_err(|error| DocumentError::Random(error.to_string()));
+        let random = || dd_host::random().map_err(|error| DocumentError::Random(error.to_string()));
         Ok(Self {
             replica: ReplicaId::new(random()?, random()?),
             writer: random()?,

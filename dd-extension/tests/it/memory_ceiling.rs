@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dd_extension::types::LwwRegister;
 use dd_extension::{Key, MaxMemory, Problem, ProblemKind, StoreConfig, StoreError};
-use dd_store::host::Host;
+use dd_host::Host;
 use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;
 use tokio::time::sleep;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dd_extension::{Cluster, StoreConfig, Swim, SwimTiming, Transport};
-use dd_store::host::Host;
+use dd_host::Host;
 use dd_test_host::SimHost;
 use dd_testkit::{FaultyDisk, MemoryNetwork};
 use parking_lot::Mutex;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use dd_extension::StoreConfig;
 use dd_gossip::Term;
+use dd_host::inherit;
 use dd_primary::{Closed, Config, Dial, Gate, Primary};
 use dd_store::PrimaryOutage;
-use dd_store::host::inherit;
 use futures::FutureExt;
 use tokio::io::empty;
 use tokio::time::sleep;

@@ -6,7 +6,7 @@ use dd_extension::transport::ReaderMembership;
 use dd_extension::{
     CampaignError, Cluster, FencingToken, LeaderGuard, Role, Store, StoreConfig, StoreError,
 };
-use dd_store::host::inherit;
+use dd_host::inherit;
 use dd_testkit::TestCluster;
 use futures::FutureExt;
 use tokio::task::JoinHandle;

@@ -2,7 +2,7 @@
 
 use dd_extension::redis::serve_in_memory;
 use dd_extension::{MaxMemory, Store, StoreConfig};
-use dd_store::host::inherit;
+use dd_host::inherit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Sender, channel};

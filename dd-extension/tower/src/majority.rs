@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crdt_core::holds;
-use dd_store::{BarrierError, Consistency, MAX_DEADLINE, NodeId, Store, host};
+use dd_store::{BarrierError, Consistency, MAX_DEADLINE, NodeId, Store};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -93,7 +93,7 @@ impl Majority {
         // a majority before they trust their copy.
         for member in missing {
             if self.silent.lock().insert(member.clone()) {
-                tokio::spawn(host::inherit(await_answer(Arc::downgrade(self), member)));
+                tokio::spawn(dd_host::inherit(await_answer(Arc::downgrade(self), member)));
             }
         }
         is_confirmed
@@ -121,7 +121,7 @@ impl Majority {
             return has_succeeded;
         }
         if !self.is_cut_off.swap(true, Ordering::Relaxed) {
-            tokio::spawn(host::inherit(reconnect(Arc::downgrade(self))));
+            tokio::spawn(dd_host::inherit(reconnect(Arc::downgrade(self))));
         }
         false
     }

@@ -7,9 +7,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dd_gossip::Transport;
+use dd_host::{inherit, run_on};
 use dd_primary::{Dial, Primary};
 use dd_redis::serve_ports_in_memory;
-use dd_store::host::{inherit, run_on};
 use dd_store::types::ReplicaId;
 use dd_store::{Cluster, DistributedData, NodeId, SimulatedNode, Store, StoreConfig};
 use dd_test_host::SimHost;

@@ -5,8 +5,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use dd_host::Host;
 use dd_store::MAX_WRITE_WAIT;
-use dd_store::host::Host;
 
 use crate::checks::Excuse;
 use crate::health::{DELIVERY_TIME, QUORUM_TIME};

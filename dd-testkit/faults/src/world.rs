@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dd_gossip::SwimTiming;
-use dd_store::host::Host;
+use dd_host::Host;
 use dd_store::types::Context;
 use dd_store::{Durability, MaxMemory, NodeId, SimulatedNode, StoreConfig};
 use dd_testkit::{FaultyDisk, Rng};

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use dd_host::inherit;
 use dd_redis::serve_in_memory;
-use dd_store::host::inherit;
 use dd_store::{Cluster, DistributedData, MaxMemory, StoreConfig};
 use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;

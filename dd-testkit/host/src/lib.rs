@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dd_gossip::Storage;
-use dd_store::host::{Host, run_on};
+use dd_host::{Host, run_on};
 use dd_testkit::{FaultyDisk, Rng};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use dd_redis_commands::keyspace::effects::Effects;
 use dd_redis_commands::memory::Memory;
-use dd_store::{Store, host};
+use dd_store::Store;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -46,7 +46,7 @@ struct Task(AbortHandle);
 
 impl Task {
     fn spawn(future: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(host::inherit(future)).abort_handle())
+        Self(tokio::spawn(dd_host::inherit(future)).abort_handle())
     }
 }
 

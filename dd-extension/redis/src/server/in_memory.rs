@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use dd_primary::{Primary, Upstream};
-use dd_store::{Store, host};
+use dd_store::Store;
 use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::task::JoinSet;
@@ -65,7 +65,7 @@ pub async fn serve_ports_in_memory(
         let Some(stream) = stream else { return };
         last_id += 1;
         let connection = connect(Arc::clone(&shared), last_id, stream, is_for_primary);
-        connections.spawn(host::inherit(connection));
+        connections.spawn(dd_host::inherit(connection));
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use dd_extension::redis::{MAX_POSITION_BYTES, serve_in_memory};
 use dd_extension::{Cluster, DistributedData, MaxMemory, NodeId, Store, StoreConfig};
+use dd_host::{Host, inherit};
 use dd_store::by_bytes::Reclaimable;
-use dd_store::host::{Host, inherit};
 use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;
 use tokio::io::{

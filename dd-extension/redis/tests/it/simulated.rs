@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dd_extension::redis::serve_in_memory;
 use dd_extension::{Cluster, DistributedData, NodeId, Store, StoreConfig};
 use dd_gossip::{AddressError, SendError, Transport, TransportEvent, TransportStats};
-use dd_store::host::inherit;
+use dd_host::inherit;
 use dd_store::{ReaderMembership, Swim, SwimTiming};
 use dd_test_host::{START, SimHost};
 use dd_testkit::{MemoryNetwork, MemoryTransport};

@@ -1,6 +1,6 @@
 //! Generation numbers for a node's incarnations, which increase with each start.
 
-use crate::wall_clock::wall;
+use dd_host::wall;
 
 /// Number of random low bits, which distinguish starts within the same millisecond.
 const RANDOM_BITS: u32 = 16;

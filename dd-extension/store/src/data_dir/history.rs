@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crdt_core::{Name, ReplicaId};
+use dd_host::wall;
 
 use crate::data_dir::STORE_EXTENSION;
 use crate::data_dir::error::FolderError;
@@ -28,7 +29,6 @@ use crate::data_dir::file_system::{
 };
 use crate::data_dir::read_error::{RestoreKeysError, VerifyError};
 use crate::data_dir::uptime::{Coverage, Span, Uptime, as_millis};
-use crate::wall_clock::wall;
 
 const HISTORY_DIR: &str = "history";
 const TIMES_EXTENSION: &str = "times";

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use dd_fault_test::{Scenario, Script};
+use dd_host::inherit;
 use dd_primary::{LeaderGuard, Role};
 use dd_store::Durability;
-use dd_store::host::inherit;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 

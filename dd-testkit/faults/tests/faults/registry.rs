@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dd_fault_test::{Scenario, Script};
 use dd_store::types::LwwRegister;
-use dd_store::{Keys, OwnedKeys, Store, host};
+use dd_store::{Keys, OwnedKeys, Store};
 use parking_lot::Mutex;
 
 const SERVICES: OwnedKeys<LwwRegister<String>> = Keys::owned("service/");
@@ -67,7 +67,7 @@ fn register(store: &Store, node: usize) -> Arc<Mutex<Seen>> {
     let mut services = store.subscribe_all(SERVICES.all()).expect("the store runs");
     let seen = Arc::new(Mutex::new(Seen::default()));
     let shared = Arc::clone(&seen);
-    tokio::spawn(host::inherit(async move {
+    tokio::spawn(dd_host::inherit(async move {
         while let Some(batch) = services.next_batch().await {
             let mut seen = shared.lock();
             for (key, change) in batch {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dd_fault_test::{Scenario, Script};
-use dd_store::host::inherit;
+use dd_host::inherit;
 use dd_store::types::PnCounter;
 use dd_store::{Consistency, Keys, Member, MemberState, ProblemKind};
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use dd_fault_test::{Scenario, Script};
-use dd_store::{Budgets, Store, host};
+use dd_store::{Budgets, Store};
 use dd_tower::{RateLimitLayer, Sessions, WithoutMajority};
 use http::{Request, Response, StatusCode};
 use tokio::task::JoinSet;
@@ -52,7 +52,7 @@ async fn burst(
     count: usize,
 ) -> Vec<(bool, Duration)> {
     let send = async |_: &Store| {
-        let requests = (0..count).map(|_| host::inherit(request(limit.clone())));
+        let requests = (0..count).map(|_| dd_host::inherit(request(limit.clone())));
         requests.collect::<JoinSet<_>>().join_all().await
     };
     cluster.with_store(node, send).await
@@ -163,7 +163,7 @@ async fn served_under_contention(
         let mut requests = JoinSet::new();
         for number in 0..limit as u32 {
             let layer = layer.clone();
-            requests.spawn(host::inherit(async move {
+            requests.spawn(dd_host::inherit(async move {
                 tokio::time::sleep(pause * number).await;
                 request(layer).await
             }));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use dd_store::host::run_on;
+use dd_host::run_on;
 use dd_store::{
     Cluster, Consistency, DistributedData, Durability, MemberState, NodeId, SimulatedNode, Store,
     StoreConfig, SwimTiming,

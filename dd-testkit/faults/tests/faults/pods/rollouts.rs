@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dd_store::host::run_on;
+use dd_host::run_on;
 use dd_store::types::PnCounter;
 use dd_store::{Budgets, Key, MemberState, SpendError, Store};
 use tokio::time::sleep;

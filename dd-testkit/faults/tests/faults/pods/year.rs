@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dd_host::run_on;
 use dd_primary::Role;
-use dd_store::host::run_on;
 use dd_store::types::{LwwRegister, PnCounter};
 use dd_store::{Budgets, Consistency, Keys, MemberState, ProblemKind, Severity, Store};
 use parking_lot::Mutex;

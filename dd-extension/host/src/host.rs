@@ -1,7 +1,5 @@
 //! Simulated hosts, for tests that run several nodes in one process in virtual time.
 //!
-//! This module is internal and has no stable API.
-//!
 //! A store normally takes its wall clock, random numbers and files from the operating system.
 //! Code that runs inside [`run_on`] takes them from a [`Host`] instead, and so does every task
 //! that it starts through [`inherit`]. The host also decides when those tasks may run, which lets
@@ -91,7 +89,7 @@ pub fn random() -> Result<u64, getrandom::Error> {
 }
 
 /// Returns the simulated host that the caller runs on, if any.
-pub(crate) fn current() -> Option<Arc<dyn Host>> {
+pub fn current() -> Option<Arc<dyn Host>> {
     // The thread-local is gone if a destructor calls this while the thread exits.
     CURRENT.try_with(|host| host.borrow().clone()).ok()?
 }
