@@ -16,6 +16,10 @@ use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use crdt_core::{Context, Name};
+use dd_gossip::{Changed, is_reserved};
+use dd_listen::AcceptedSecret;
+use dd_store::Store;
+use dd_store::by_bytes::KeyChanges;
 use hyper::body::{Body, Bytes, Frame};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::{Notify, OwnedSemaphorePermit};
@@ -24,9 +28,6 @@ use tokio::time::{sleep, timeout};
 pub(super) use self::encoder::Encoder;
 use self::event_id::EventId;
 use super::routes::RequestError;
-use dd_gossip::{Changed, is_reserved};
-use dd_store::Store;
-use dd_store::by_bytes::{AcceptedSecret, KeyChanges};
 
 /// Maximum number of concurrent change feed clients.
 pub const MAX_FEEDS: usize = 16 * 1024;

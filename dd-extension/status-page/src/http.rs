@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use dd_listen::{Listeners, Secrets, is_reserved, listen};
+use dd_store::Store;
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderValue};
@@ -23,8 +25,6 @@ use tokio::time::{sleep, timeout};
 use super::changes::{Encoder, Feed, MAX_FEEDS};
 use super::query::parameter;
 use super::routes::{self, Paths, Reply, RequestError};
-use dd_store::Store;
-use dd_store::by_bytes::{Listeners, Secrets, is_reserved, listen};
 
 /// Maximum request size in bytes, including headers. Many times larger than a browser's request.
 pub const MAX_REQUEST: usize = 16 * 1024;

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::{fmt, io};
 
-use dd_store::by_bytes::BoundPort;
+use dd_listen::BoundPort;
 
 /// The address of one of the node's TCP servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use std::io;
 use std::task::Poll;
 use std::time::Duration;
 
+use dd_listen::{BoundPort, Listeners};
 use dd_redis::{PrimaryPort, RedisConfig, RedisServer};
 use dd_status_page::StatusPage;
-use dd_store::by_bytes::{BoundPort, Listeners};
 use dd_store::{Cluster, Store};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dd_store::by_bytes::{Listeners, is_reserved};
+use dd_listen::{Listeners, is_reserved};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
@@ -19,8 +19,7 @@ use crate::server::SWEEP_INTERVAL;
 use crate::server::accepted::Accepted;
 use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED};
 use crate::server::primary_port::PrimaryPort;
-use crate::state::client_limits::ClientLimit;
-use crate::state::client_limits::KEEPALIVE_TIME;
+use crate::state::client_limits::{ClientLimit, KEEPALIVE_TIME};
 use crate::state::clients::canonical;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::shared::Shared;

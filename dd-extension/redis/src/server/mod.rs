@@ -20,8 +20,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use dd_listen::Listeners;
 use dd_store::Store;
-use dd_store::by_bytes::{Contribution, Listeners};
+use dd_store::by_bytes::Contribution;
 use tokio::net::TcpListener;
 use tokio::task::AbortHandle;
 
@@ -63,7 +64,7 @@ impl RedisServer {
     ///
     /// Fails if the address can't be bound, or if `config` defines the user `default` twice.
     pub async fn serve(store: Store, listen: SocketAddr, config: RedisConfig) -> io::Result<Self> {
-        Self::serve_on(store, dd_store::by_bytes::listen(listen)?, config)
+        Self::serve_on(store, dd_listen::listen(listen)?, config)
     }
 
     /// Like [`serve`](Self::serve), but uses an existing listener. This lets an application make

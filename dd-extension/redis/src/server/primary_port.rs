@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crdt_core::holds;
 use dd_identity::Identity;
+use dd_listen::Listeners;
 use dd_primary::{Config, Dialing, Primary, Upstream};
 use dd_store::Store;
-use dd_store::by_bytes::Listeners;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
