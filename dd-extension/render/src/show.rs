@@ -26,14 +26,12 @@ use crdt_core::{
 };
 use serde_json::{Map, Value, json};
 
-use crate::{Store, StoreError};
-
 /// The largest integer that a browser handles exactly (`Number.MAX_SAFE_INTEGER`).
 const MAX_SAFE_INTEGER: i128 = (1 << 53) - 1;
 /// Size in bytes of the timestamp that precedes a last-writer-wins payload.
 const TIMESTAMP_BYTES: usize = 8;
 
-/// The output limit for [`Store::in_words`].
+/// The output limit for `Store::in_words`.
 pub const TEXT_LIMIT: Limit = Limit {
     items: 2000,
     text: 4096,
@@ -51,7 +49,9 @@ pub struct Limit {
 /// A value rendered as JSON, and whether the rendering is complete.
 #[derive(Debug)]
 pub struct Shown {
+    /// The rendered part of the value.
     pub value: Value,
+    /// False if rendering stopped at the limit.
     pub is_whole: bool,
 }
 
@@ -115,7 +115,7 @@ fn add_size(node: NodeRef<'_>, size: &mut Size, left: &mut usize) {
 }
 
 /// Formats a rendered value as a human-readable string.
-pub fn in_words(value: &Value) -> String {
+fn in_words(value: &Value) -> String {
     let list =
         |items: Vec<String>, [open, close]: [&str; 2]| format!("{open}{}{close}", items.join(", "));
     match value {
@@ -129,7 +129,7 @@ pub fn in_words(value: &Value) -> String {
     }
 }
 
-/// Formats a value tree the way [`Store::in_words`] does, up to `limit`.
+/// Formats a value tree the way `Store::in_words` does, up to `limit`.
 pub fn tree_in_words(shape: &Shape, tree: &Node, limit: Limit) -> String {
     in_words(&show(shape, tree.as_ref(), limit, true).value)
 }
@@ -435,22 +435,6 @@ fn arguments(shape: &str) -> Vec<&str> {
     }
     all.push(&inner[from..]);
     all
-}
-
-impl Store {
-    /// Formats the value of `shape` at `key` as a human-readable string.
-    ///
-    /// Works for any type, including types that this program does not know. The result can be long,
-    /// but very large values are truncated.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
-    /// inside a store closure.
-    pub fn in_words(&self, key: &str, shape: &Shape) -> Result<Option<String>, StoreError> {
-        let tree = self.tree(key, shape)?;
-        Ok(tree.map(|tree| tree_in_words(shape, &tree, TEXT_LIMIT)))
-    }
 }
 
 #[cfg(test)]
