@@ -27,7 +27,7 @@ use crate::data_dir::error::FolderError;
 use crate::data_dir::file_system::{
     create_private_dir, explain, explain_io, open_private, sync_dir, sync_renamed,
 };
-use crate::data_dir::read_error::{RestoreKeysError, VerifyError};
+use crate::data_dir::read_error::{HistoryError, VerifyError};
 use crate::data_dir::uptime::{Coverage, Span, Uptime, as_millis};
 
 const HISTORY_DIR: &str = "history";
@@ -428,7 +428,7 @@ pub(crate) struct Past {
 
 impl Past {
     /// Finds the state at time `at` of the store in a folder, if the history covers that time.
-    pub(crate) fn find(store: &Path, at: SystemTime) -> Result<Self, RestoreKeysError> {
+    pub(crate) fn find(store: &Path, at: SystemTime) -> Result<Self, HistoryError> {
         let folder = store.join(HISTORY_DIR);
         let at = millis(at);
         let coverage =
@@ -442,7 +442,7 @@ impl Past {
     }
 
     /// Finds the last commit whose time is in `times`.
-    fn last_commit(store: &Path, times: RangeInclusive<u64>) -> Result<Self, RestoreKeysError> {
+    fn last_commit(store: &Path, times: RangeInclusive<u64>) -> Result<Self, HistoryError> {
         let folder = store.join(HISTORY_DIR);
         let history_file = match files(&folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
@@ -478,8 +478,8 @@ impl Past {
                 .or(begins);
         }
         Err(match begins {
-            None => RestoreKeysError::NoHistory,
-            Some(begins) => RestoreKeysError::BeforeHistory {
+            None => HistoryError::NoHistory,
+            Some(begins) => HistoryError::BeforeHistory {
                 begins: UNIX_EPOCH + Duration::from_millis(begins),
             },
         })
@@ -534,7 +534,7 @@ mod tests {
         let find = |at| Past::find(place.path(), at);
         assert!(matches!(
             find(SystemTime::now()),
-            Err(RestoreKeysError::NoHistory)
+            Err(HistoryError::NoHistory)
         ));
         files.enable_history(KEEP).unwrap();
         let before = now();
@@ -560,7 +560,7 @@ mod tests {
         let reported = folder.history_start().load(Ordering::Relaxed);
         assert!((millis(before)..=millis(first)).contains(&reported));
         assert_eq!(find(SystemTime::now()).unwrap().length, 8);
-        let Err(RestoreKeysError::BeforeHistory { begins }) = find(before) else {
+        let Err(HistoryError::BeforeHistory { begins }) = find(before) else {
             panic!("expected a time before the start of the history");
         };
         assert!(before < begins && begins < first);

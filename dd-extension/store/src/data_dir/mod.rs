@@ -15,7 +15,7 @@ use crate::data_dir::file_system::{
 };
 
 pub(crate) mod aside;
-#[cfg(feature = "quic")]
+pub(crate) mod backup_folder;
 mod copy_marker;
 pub(crate) mod error;
 pub(crate) mod file_system;
@@ -26,8 +26,11 @@ mod notes;
 #[cfg(unix)]
 mod ownership;
 pub(crate) mod read_error;
+pub(crate) mod restore;
+pub(crate) mod shell;
 pub(crate) mod stamp;
 mod uptime;
+pub(crate) mod verify;
 
 pub(crate) use files::DataDirFiles;
 use notes::SavedNotes;
@@ -139,7 +142,6 @@ impl DataDir {
     }
 
     /// Returns whether the directory has a store file.
-    #[cfg(feature = "quic")]
     pub(crate) fn has_data(&self) -> Result<bool, FolderError> {
         Ok(!store_files(&self.path)?.is_empty())
     }
@@ -166,7 +168,6 @@ impl DataDir {
 
     /// Marks the directory as belonging to a read replica. If it belongs to a member, leaves it
     /// unchanged and returns the saved members.
-    #[cfg(feature = "quic")]
     pub(crate) fn mark_as_read_replica(&self) -> Result<Vec<Member>, FolderError> {
         let members = match read_members(&self.path) {
             Err(FolderError::OfReader { .. }) => Vec::new(),

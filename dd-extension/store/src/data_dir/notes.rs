@@ -22,7 +22,6 @@ pub(super) enum SavedNotes {
 
 impl DataDir {
     /// Returns the saved notes, unless they are missing or damaged.
-    #[cfg(feature = "quic")]
     pub(crate) fn notes(&self) -> Option<MemberNotes> {
         let path = self.path.join(NOTES_FILE);
         let error = match fs::read(&path).map(|bytes| MemberNotes::decode(&bytes)) {

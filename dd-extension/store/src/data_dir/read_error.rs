@@ -1,7 +1,8 @@
 //! The errors of reading data back from a data directory, its history or a backup.
 
+use std::time::SystemTime;
+
 use crate::data_dir::error::FolderError;
-use crate::error::StoreError;
 
 /// Damage found in one of a node's files. The error message says how to recover.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,46 +100,30 @@ impl From<FolderError> for VerifyError {
     }
 }
 
-/// The reason why some or all keys could not be restored from a backup or the node's history.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RestoreKeysError {
-    /// The node is still catching up, and would mistake the keys that it has not received yet for
-    /// deleted ones. Nothing was changed.
-    #[error(
-        "this node has not caught up with the others yet, so it cannot tell which keys \
-         differ: try again in a moment, or use another node"
-    )]
-    NotCaughtUp,
-    /// The backup can't be used. Nothing was changed.
-    #[error(transparent)]
-    Backup(#[from] VerifyError),
-    /// The node is not configured to keep a history.
-    #[error(
-        "this node keeps no history: use a node that has a `history` directory in its data \
-         directory. To keep a history from now on, start this node with `dd-node --history 7d` \
-         (`StoreConfig::history` in Rust)"
-    )]
+/// The reason why a node's history has no state for a time. The store reports it as a
+/// `RestoreKeysError`, which has the messages.
+#[derive(Debug)]
+pub(crate) enum HistoryError {
+    /// The history's files can't be read.
+    Unreadable(VerifyError),
+    /// The node keeps no history.
     NoHistory,
-    /// The requested time is before the start of the node's history.
-    #[error("the history of this node begins after that time")]
+    /// The time is before the start of the history.
     BeforeHistory {
         /// The earliest time that the history covers.
-        begins: std::time::SystemTime,
+        begins: SystemTime,
     },
-    /// The node's history has no record of the requested time. Nothing was changed.
-    #[error(
-        "the history of this node does not cover that time, because the node was down, catching \
-         up or unable to write, or the time is in the future: choose another time or another node"
-    )]
+    /// The node recorded nothing at that time.
     NotCovered {
         /// The closest earlier time that is covered.
-        earlier: Option<std::time::SystemTime>,
+        earlier: Option<SystemTime>,
         /// The closest later time that is covered.
-        later: Option<std::time::SystemTime>,
+        later: Option<SystemTime>,
     },
-    /// The store rejected a key or was stopped. Earlier keys have been restored, so repeat the call
-    /// to restore the rest.
-    #[error(transparent)]
-    Store(#[from] StoreError),
+}
+
+impl From<VerifyError> for HistoryError {
+    fn from(error: VerifyError) -> Self {
+        Self::Unreadable(error)
+    }
 }

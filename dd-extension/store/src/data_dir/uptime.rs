@@ -23,7 +23,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::Instant;
 
 use crate::data_dir::file_system::{create_private_dir, open_private, sync_dir};
-use crate::data_dir::read_error::RestoreKeysError;
+use crate::data_dir::read_error::HistoryError;
 
 const FILE: &str = "uptime";
 const PARTIAL: &str = "uptime.new";
@@ -78,7 +78,7 @@ impl Coverage {
     }
 
     /// Returns the start of the newest covered period that contains the time `at`.
-    pub(super) fn start_of_span(&self, at: u64) -> Result<u64, RestoreKeysError> {
+    pub(super) fn start_of_span(&self, at: u64) -> Result<u64, HistoryError> {
         let mut slack = self.slack;
         for span in self.spans.iter().rev() {
             if (span.from..=span.to.saturating_add(slack)).contains(&at) {
@@ -89,7 +89,7 @@ impl Coverage {
         let time = |millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis));
         let ends = self.spans.iter().map(|span| span.to);
         let starts = self.spans.iter().map(|span| span.from);
-        Err(RestoreKeysError::NotCovered {
+        Err(HistoryError::NotCovered {
             earlier: ends.filter(|to| *to < at).max().and_then(time),
             later: starts.filter(|from| *from > at).min().and_then(time),
         })

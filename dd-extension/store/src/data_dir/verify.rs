@@ -15,7 +15,7 @@ use crate::data_dir::{read_at, read_members, store_files};
 
 /// Maximum number of read attempts. A running node may replace its file after we list the directory
 /// and before we open the file.
-pub(super) const MAX_ATTEMPTS: usize = 10;
+pub(crate) const MAX_ATTEMPTS: usize = 10;
 
 /// The result of checking a node's files with [`verify`].
 #[derive(Clone, Debug)]
@@ -175,7 +175,7 @@ pub(crate) fn for_each_event(
     DiskFile::each_event(read, length, visit).map_err(|unread| read_error(path, unread))
 }
 
-pub(super) fn read_error(path: &Path, unread: ReadError) -> VerifyError {
+pub(crate) fn read_error(path: &Path, unread: ReadError) -> VerifyError {
     let (file, reason) = (path.display().to_string(), unread.to_string());
     match unread {
         ReadError::Io(source) => io_error(path, source),
@@ -216,6 +216,6 @@ fn other_file_type(path: &Path) -> Option<(&'static str, &'static str)> {
     })
 }
 
-pub(super) fn io_error(path: &Path, source: io::Error) -> VerifyError {
+pub(crate) fn io_error(path: &Path, source: io::Error) -> VerifyError {
     VerifyError::from(explain(path, source))
 }

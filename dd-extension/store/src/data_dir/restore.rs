@@ -7,7 +7,7 @@ use dd_gossip::{ClusterId, DiskLog, NodeId, OpenError};
 use crate::data_dir::DataDir;
 use crate::data_dir::error::FolderError;
 use crate::data_dir::read_error::VerifyError;
-use crate::disk::verify::read_undamaged;
+use crate::data_dir::verify::read_undamaged;
 
 /// An error restoring a backup into a node's data directory.
 #[derive(Debug, thiserror::Error)]
