@@ -1,8 +1,8 @@
 //! The errors of joining a cluster and of managing its members.
 
+use dd_data_dir::FolderError;
 use dd_gossip::{AddressError, ConfigError, MemberState, NodeId};
 
-use crate::data_dir::error::FolderError;
 use crate::error::listed;
 
 /// An error joining or bootstrapping a cluster.

@@ -1,6 +1,7 @@
 //! The error of restoring keys into a running store.
 
-use crate::data_dir::read_error::{HistoryError, VerifyError};
+use dd_data_dir::{HistoryError, VerifyError};
+
 use crate::error::StoreError;
 
 /// The reason why some or all keys could not be restored from a backup or the node's history.

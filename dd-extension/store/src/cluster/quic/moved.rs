@@ -30,6 +30,7 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
+use dd_data_dir::DataDir;
 use dd_gossip::{AddressError, Member, NodeId, Transport};
 use dd_transport_quic::QuicTransport;
 use tokio::sync::watch;
@@ -37,7 +38,6 @@ use tokio::time::{sleep, timeout};
 
 use super::{Members, PROGRESS_INTERVAL};
 use crate::cluster::error::JoinError;
-use crate::data_dir::DataDir;
 
 /// How long a node resolves its seeds, and how long it looks for its original.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

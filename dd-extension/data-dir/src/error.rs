@@ -1,6 +1,6 @@
 //! The error of opening or writing a data directory.
 
-use crate::data_dir::shell::shell_quote;
+use crate::shell::shell_quote;
 
 /// The reason why a node's data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -22,7 +22,7 @@ pub(super) enum SavedNotes {
 
 impl DataDir {
     /// Returns the saved notes, unless they are missing or damaged.
-    pub(crate) fn notes(&self) -> Option<MemberNotes> {
+    pub fn notes(&self) -> Option<MemberNotes> {
         let path = self.path.join(NOTES_FILE);
         let error = match fs::read(&path).map(|bytes| MemberNotes::decode(&bytes)) {
             Ok(Some(notes)) => return Some(notes),
@@ -36,7 +36,7 @@ impl DataDir {
     }
 
     /// Saves `notes` if they supersede the saved ones, or if the store `is_stopping`.
-    pub(crate) fn save_notes(&self, notes: Arc<MemberNotes>, is_stopping: bool) {
+    pub fn save_notes(&self, notes: Arc<MemberNotes>, is_stopping: bool) {
         let path = self.path.join(NOTES_FILE);
         let mut saved = self.notes.lock();
         let is_current = matches!(&*saved, SavedNotes::Written(saved) if !notes.supersede(saved));

@@ -9,34 +9,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use dd_gossip::{Member, MemberState};
 use parking_lot::Mutex;
 
-use crate::data_dir::error::FolderError;
-use crate::data_dir::file_system::{
+use self::notes::SavedNotes;
+use crate::error::FolderError;
+use crate::file_system::{
     create_private_dir, explain, explain_io, open_private, sync_dir, sync_renamed,
 };
+use crate::files::DataDirFiles;
 
-pub(crate) mod aside;
-pub(crate) mod backup_folder;
 mod copy_marker;
-pub(crate) mod error;
-pub(crate) mod file_system;
-mod files;
-pub(crate) mod history;
 mod incomplete;
 mod notes;
-#[cfg(unix)]
-mod ownership;
-pub(crate) mod read_error;
-pub(crate) mod restore;
-pub(crate) mod shell;
-pub(crate) mod stamp;
-mod uptime;
-pub(crate) mod verify;
 
-pub(crate) use files::DataDirFiles;
-use notes::SavedNotes;
-
-pub(crate) const LOCK_FILE: &str = "lock";
-pub(crate) const MEMBERS_FILE: &str = "members";
+/// The file that a process locks while it uses the directory.
+pub const LOCK_FILE: &str = "lock";
+/// The file that lists the last known members.
+pub const MEMBERS_FILE: &str = "members";
 /// File extension of store files.
 pub(crate) const STORE_EXTENSION: &str = "dd";
 /// A directory that exists on a newly formatted Linux file system, so it does not count as content.
@@ -49,7 +36,7 @@ const READ_REPLICA_HEADER: &str = "reader 1";
 
 /// A data directory, locked for exclusive use by this process.
 #[derive(Debug)]
-pub(crate) struct DataDir {
+pub struct DataDir {
     path: PathBuf,
     /// The locked file.
     lock: Mutex<File>,
@@ -58,8 +45,8 @@ pub(crate) struct DataDir {
     notes: Mutex<SavedNotes>,
     /// The number in the [`incomplete`] file.
     incomplete_minutes: Mutex<u64>,
-    /// Whether the [`stamp`] showed a copy when the store files were last opened.
-    pub(crate) was_copied: AtomicBool,
+    /// Whether the [stamp](crate::withhold_vote_of_copy) showed a copy when the store files were last opened.
+    pub was_copied: AtomicBool,
     /// Cloned into `DataDirFiles` to detect whether a store is using the files.
     in_use: Arc<()>,
     history_start: Arc<HistoryStart>,
@@ -67,11 +54,11 @@ pub(crate) struct DataDir {
 
 /// Earliest time covered by the history, in Unix milliseconds, or 0 if there is none. The writer
 /// thread publishes it so that other threads needn't wait for the disk.
-pub(crate) type HistoryStart = AtomicU64;
+pub type HistoryStart = AtomicU64;
 
 impl DataDir {
     /// Opens and locks the directory, creating it if necessary.
-    pub(crate) fn open(path: &Path) -> Result<Self, FolderError> {
+    pub fn open(path: &Path) -> Result<Self, FolderError> {
         create_private_dir(path, &mut sync_dir)?;
         store_files(path)?;
         Ok(Self {
@@ -97,14 +84,14 @@ impl DataDir {
     }
 
     /// Releases the lock, as the end of the process would. Nothing may be written afterwards.
-    pub(crate) fn unlock(&self) -> io::Result<()> {
+    pub fn unlock(&self) -> io::Result<()> {
         self.lock.lock().unlock()
     }
 
     /// Recreates the directory, lock file and members file if another program deleted them. Without
     /// the lock file, a second process could use the directory. Returns true if nothing was
     /// missing.
-    pub(crate) fn recreate_if_deleted(&self) -> Result<bool, FolderError> {
+    pub fn recreate_if_deleted(&self) -> Result<bool, FolderError> {
         let has_lock = self.path.join(LOCK_FILE).exists();
         if has_lock && !self.owns_lock_file()? {
             let path = self.path.display().to_string();
@@ -142,17 +129,17 @@ impl DataDir {
     }
 
     /// Returns whether the directory has a store file.
-    pub(crate) fn has_data(&self) -> Result<bool, FolderError> {
+    pub fn has_data(&self) -> Result<bool, FolderError> {
         Ok(!store_files(&self.path)?.is_empty())
     }
 
     /// Returns the last known members, or an empty list if the node has never been a member.
-    pub(crate) fn members(&self) -> Result<Vec<Member>, FolderError> {
+    pub fn members(&self) -> Result<Vec<Member>, FolderError> {
         read_members(&self.path)
     }
 
     /// Saves the member list if it has changed.
-    pub(crate) fn save_members(&self, members: &[Member]) -> io::Result<()> {
+    pub fn save_members(&self, members: &[Member]) -> io::Result<()> {
         self.save(members_text(members))
     }
 
@@ -168,7 +155,7 @@ impl DataDir {
 
     /// Marks the directory as belonging to a read replica. If it belongs to a member, leaves it
     /// unchanged and returns the saved members.
-    pub(crate) fn mark_as_read_replica(&self) -> Result<Vec<Member>, FolderError> {
+    pub fn mark_as_read_replica(&self) -> Result<Vec<Member>, FolderError> {
         let members = match read_members(&self.path) {
             Err(FolderError::OfReader { .. }) => Vec::new(),
             members => members?,
@@ -203,18 +190,20 @@ impl DataDir {
     }
 
     /// Returns the store files, or `None` if another store in this process is using them.
-    pub(crate) fn files(&self) -> Option<DataDirFiles> {
+    pub fn files(&self) -> Option<DataDirFiles> {
         let _one_asks = self.written.lock();
         let in_use = Arc::clone(&self.in_use);
         (Arc::strong_count(&in_use) == 2)
             .then(|| DataDirFiles::new(self.path.clone(), Arc::clone(&self.history_start), in_use))
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// Returns the path that the directory was opened with.
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
-    pub(crate) fn history_start(&self) -> &Arc<HistoryStart> {
+    /// Returns the earliest time that the history covers, which the writer keeps up to date.
+    pub fn history_start(&self) -> &Arc<HistoryStart> {
         &self.history_start
     }
 }
@@ -270,7 +259,7 @@ fn check_empty(folder: &Path) -> Result<(), FolderError> {
 ///
 /// Symbolic links are rejected. New files are created in the directory itself, so the data would
 /// soon be back on the disk that the link was meant to move it from.
-pub(crate) fn store_files(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
+pub fn store_files(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
     let failed = |source| explain(folder, source);
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).map_err(failed)? {
@@ -291,7 +280,7 @@ pub(crate) fn store_files(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
 }
 
 /// Reads the members saved in `folder`.
-pub(crate) fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
+pub fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
     let path = folder.join(MEMBERS_FILE);
     let name = || path.display().to_string();
     let text = match fs::read_to_string(&path) {
@@ -312,7 +301,7 @@ pub(crate) fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
 }
 
 /// Formats the contents of the members file.
-pub(crate) fn members_text(members: &[Member]) -> String {
+pub fn members_text(members: &[Member]) -> String {
     let lines = members.iter().map(write_member);
     let text = [MEMBERS_HEADER.to_owned()].into_iter().chain(lines);
     text.map(|line| line + "\n").collect()
@@ -353,7 +342,7 @@ fn read_member(line: &str) -> Option<Member> {
 
 /// Fills `into` from offset `from`. Returns the number of bytes read, which is short only at the
 /// end of the file.
-pub(crate) fn read_at(file: &mut File, from: u64, into: &mut [u8]) -> io::Result<usize> {
+pub fn read_at(file: &mut File, from: u64, into: &mut [u8]) -> io::Result<usize> {
     file.seek(SeekFrom::Start(from))?;
     let mut read = 0;
     while read < into.len() {

@@ -13,7 +13,7 @@ const INCOMPLETE_FILE: &str = "members.incomplete";
 impl DataDir {
     /// Returns the saved time. It is zero if the file is missing or unreadable, which is safe
     /// because that only prolongs the wait.
-    pub(crate) fn incomplete_for(&self) -> Duration {
+    pub fn incomplete_for(&self) -> Duration {
         let text = fs::read_to_string(self.path.join(INCOMPLETE_FILE)).unwrap_or_default();
         let minutes: u32 = text.trim().parse().unwrap_or(0);
         *self.incomplete_minutes.lock() = minutes.into();
@@ -21,7 +21,7 @@ impl DataDir {
     }
 
     /// Saves the time `waited` if its whole minutes have changed.
-    pub(crate) fn save_incomplete_for(&self, waited: Duration) -> io::Result<()> {
+    pub fn save_incomplete_for(&self, waited: Duration) -> io::Result<()> {
         let minutes = waited.as_secs() / 60;
         let mut saved = self.incomplete_minutes.lock();
         if *saved != minutes {
