@@ -69,9 +69,3 @@ impl<E> From<UpdateError> for TryUpdateError<E> {
         Self::Store(error.into())
     }
 }
-
-/// Formats node names as a comma-separated list.
-pub(crate) fn listed(nodes: &[NodeId]) -> String {
-    let names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
-    names.join(", ")
-}

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::SystemTime;
 
+use dd_cluster::listed;
 use dd_gossip::{Budget, NodeId, Reservation, StockState};
 
 use crate::api::Store;
-use crate::error::{StoreError, listed};
+use crate::error::StoreError;
 use crate::state::departure::OpenPermit;
 use crate::state::leases::{SharedLease, SpendError};
 

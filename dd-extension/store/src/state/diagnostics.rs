@@ -8,10 +8,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use crdt_core::Name;
+use dd_cluster::TransportHealth;
 use dd_gossip::{Damage, NodeId, TransportStats};
 use parking_lot::Mutex;
 
-use crate::cluster::transport_health::TransportHealth;
 use crate::state::histogram::Histogram;
 use crate::state::mismatches::Mismatches;
 use crate::state::reporters::Reporter;

@@ -1,17 +1,6 @@
 //! The cluster handle: a node's name, the member list and the network.
 
-pub(crate) mod certificate;
-pub(crate) mod dial_failure;
-pub(crate) mod error;
-pub(crate) mod incarnation;
-pub(crate) mod members;
-pub(crate) mod network;
-#[cfg(feature = "quic")]
-pub(crate) mod quic;
-pub(crate) mod transport_health;
-
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -20,41 +9,38 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
 use dd_data_dir::{DataDir, FolderError};
-#[cfg(doc)]
-use dd_gossip::Swim;
 use dd_gossip::{ClusterId, FedReader, Member, Membership, NodeId, Transport};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::certificate::Certificate;
-use crate::cluster::error::{JoinError, NetworkUnavailable, RemoveError};
-use crate::cluster::members::MemberChanges;
-use crate::cluster::network::{NetworkHandle, NetworkParts, Shared, Slot};
+use crate::certificate::Certificate;
+use crate::error::{JoinError, NetworkUnavailable, RemoveError};
+use crate::network::{self, LatestNotes, NetworkHandle, NetworkParts, Shared, Slot};
 #[cfg(feature = "quic")]
-use crate::cluster::quic::Rejoin;
+use crate::quic::Rejoin;
 
 /// Timeout for closing connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for sending the leave announcement.
 const LEAVE_ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A handle to the cluster that this node belongs to. Pass it to
-/// [`DistributedData::start`](crate::DistributedData::start). Clones refer to the same cluster.
+/// This node's place in a cluster. Clones refer to the same node.
 ///
-/// The node is a member from the moment it joins, whether or not a store is running: it sees the
-/// other members and they see it. Membership probes share the store's connections.
+/// Applications hold it in a `dd_extension::Cluster`, which documents the methods that it forwards.
 #[derive(Clone)]
-pub struct Cluster(Arc<Inner>);
+pub struct ClusterNode(Arc<Inner>);
 
 /// A weak reference that identifies a cluster. A strong one would keep its data directory locked
 /// and its address bound.
 #[derive(Debug)]
-pub(crate) struct ClusterRef(Weak<Inner>);
+pub struct ClusterRef(Weak<Inner>);
 
 impl ClusterRef {
-    pub(crate) fn is(&self, cluster: &Cluster) -> bool {
+    /// Returns whether this refers to `cluster`.
+    pub fn is(&self, cluster: &ClusterNode) -> bool {
         std::ptr::eq(self.0.as_ptr(), Arc::as_ptr(&cluster.0))
     }
 }
@@ -82,15 +68,8 @@ struct Inner {
     resumes: AtomicBool,
 }
 
-impl Cluster {
+impl ClusterNode {
     /// Joins a cluster with a static peer list over a custom transport.
-    ///
-    /// `peers` holds each node and its address in the transport's format. All nodes can use the
-    /// same list, because a node skips its own entry.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`JoinError::Peer`] if the transport rejects an address.
     pub fn with_transport(
         id: ClusterId,
         node: NodeId,
@@ -103,9 +82,6 @@ impl Cluster {
 
     /// Marks the cluster as newly created by this node, as [`bootstrap`](Self::bootstrap) does for
     /// QUIC.
-    ///
-    /// The node's first store then counts towards read quorums immediately, because there can be no
-    /// earlier writes. The membership service is not notified, so create its [`Swim`] as a founder.
     #[must_use]
     pub fn begun_here(self) -> Self {
         self.0.is_new.store(true, Ordering::Relaxed);
@@ -113,15 +89,6 @@ impl Cluster {
     }
 
     /// Joins a cluster over a custom transport and membership service.
-    ///
-    /// [`Swim`] is a membership service that works over any transport. Members are dialled at the
-    /// addresses that the service reports. On every start, create it with [`Swim::of_nodes`] and
-    /// pass the seeds to [`Transport::seed`]. Otherwise the cluster can't form again after all
-    /// nodes have restarted.
-    ///
-    /// This returns at once, and a store can be started on the result. Until the service
-    /// [has joined](Membership::has_joined) a cluster, the store is not
-    /// [ready](crate::Store::ready), and its majority reads and writes time out.
     pub fn with_membership(
         id: ClusterId,
         node: NodeId,
@@ -140,10 +107,6 @@ impl Cluster {
 
     /// Persists this node's store in `folder`, as `ClusterConfig::data` does for QUIC. The
     /// member list is not restored, so the node needs its peers or seeds on every start.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`FolderError`] if the directory cannot be used, or the cluster already has one.
     pub fn data(self, folder: impl AsRef<Path>) -> Result<Self, FolderError> {
         if self.folder().is_some() {
             return Err(FolderError::HasOne);
@@ -167,7 +130,7 @@ impl Cluster {
     }
 
     /// Returns true if the members are a static peer list.
-    pub(crate) fn is_listed(&self) -> bool {
+    pub fn is_listed(&self) -> bool {
         self.0.listed
     }
 
@@ -206,7 +169,8 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn folder(&self) -> Option<&Arc<DataDir>> {
+    /// Returns the data directory, if the node has one.
+    pub fn folder(&self) -> Option<&Arc<DataDir>> {
         self.0.folder.get()
     }
 
@@ -259,9 +223,6 @@ impl Cluster {
     }
 
     /// Returns the members as seen by this node, including itself, sorted by name.
-    ///
-    /// Members that left or were removed stay in the list for a day or two. After the store stops,
-    /// this node is listed as having left, and the others keep their last known state.
     pub fn members(&self) -> Vec<Member> {
         self.0.shared.members.borrow().to_vec()
     }
@@ -272,25 +233,12 @@ impl Cluster {
         self.0.shared.readers.lock().clone()
     }
 
-    /// Returns a stream of the current members, followed by their changes. However slow the
-    /// consumer is, each item is the difference between the last reported state and the current
-    /// one.
-    pub fn member_changes(&self) -> MemberChanges {
-        MemberChanges::new(self.0.shared.members.subscribe())
+    /// Returns a channel that always holds the current [members](Self::members).
+    pub fn watch_members(&self) -> watch::Receiver<Arc<[Member]>> {
+        self.0.shared.members.subscribe()
     }
 
     /// Leaves the cluster permanently. Call this before stopping the store.
-    ///
-    /// The node no longer counts towards majorities, and its [owned keys](crate::OwnedKeys) are
-    /// deleted. Its latest writes are replicated before the announcement, for up to the [stop
-    /// timeout](crate::StoreConfig::stop_timeout).
-    ///
-    /// Before that, the node stops granting [permits](crate::Permit) for stocks, and waits for the
-    /// open ones, also for up to the stop timeout. If any remain, the other nodes treat this one as
-    /// [removed](Self::remove), and refuse recounts for a day.
-    ///
-    /// A node that is only restarting should not leave. It then still counts towards majorities
-    /// while it is down.
     pub async fn leave(&self) {
         let mut left = self.0.shared.leave();
         // A running store replicates its writes before it replies. If it stops in the meantime it
@@ -314,22 +262,6 @@ impl Cluster {
     }
 
     /// Removes a permanently lost member, so that it no longer counts towards majorities.
-    ///
-    /// A member that is down is not otherwise removed, however long it is silent, because it may
-    /// only be partitioned.
-    ///
-    /// Do not remove partitioned nodes: if each side removes the other, both have their own
-    /// majorities. A removed node that is still running rejoins as a new member. If it returns
-    /// within a day (`SwimTiming::remove_after`), all of its writes are merged. After that it is
-    /// reset, and writes that only it had are lost.
-    ///
-    /// The removal happens asynchronously, provided that a store is running or none has been
-    /// started yet. [`members`](Self::members) then shows the node as removed.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`RemoveError`], and changes nothing, if `node` is not a known member, if it is
-    /// this node, or if the members are a static peer list.
     pub fn remove(&self, node: &NodeId) -> Result<(), RemoveError> {
         let members = self.0.shared.members.borrow();
         let Some(member) = members.iter().find(|member| member.node == *node) else {
@@ -353,17 +285,29 @@ impl Cluster {
 
     /// Returns when this node's current QUIC certificate expires, taking [renewal](Self::renew)
     /// into account.
-    ///
-    /// After expiry, established connections stay open but peers reject new ones. A warning is
-    /// logged when a third of the lifetime or 30 days remain, whichever is less, and again on
-    /// expiry.
     pub fn valid_until(&self) -> Option<SystemTime> {
         let certificate = self.0.shared.certificate.lock();
         certificate.as_ref().map(|valid| valid.until)
     }
 
-    pub(crate) fn certificate(&self) -> Certificate {
+    /// Returns the validity of the node's certificate, which follows renewals.
+    pub fn certificate(&self) -> Certificate {
         Arc::clone(&self.0.shared.certificate)
+    }
+
+    /// Returns the membership service's notes, which the network handle keeps up to date.
+    pub fn notes(&self) -> LatestNotes {
+        Arc::clone(&self.0.shared.notes)
+    }
+
+    /// Treats the network handle as dropped, because a test has killed the task that owns it.
+    pub fn record_kill(&self) {
+        self.0.shared.record_kill();
+    }
+
+    /// Returns the expected cluster size, if configured.
+    pub fn expected_nodes(&self) -> Option<usize> {
+        self.rejoin()?.nodes()
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -381,25 +325,26 @@ impl Cluster {
         met.filter(|node| node != self.node()).collect()
     }
 
-    pub(crate) fn reference(&self) -> ClusterRef {
+    /// Returns a weak reference to this node.
+    pub fn reference(&self) -> ClusterRef {
         ClusterRef(Arc::downgrade(&self.0))
     }
 
     /// Returns true, at most once, if this node bootstrapped the cluster. Only the first store to
     /// start can assume that there are no earlier writes.
-    pub(crate) fn take_bootstrap_flag(&self) -> bool {
+    pub fn take_bootstrap_flag(&self) -> bool {
         self.0.is_new.swap(false, Ordering::Relaxed)
     }
 
     /// Returns true, at most once, if this node started as the only member. No other member of its
     /// cluster can have a vote before the first store has started.
-    pub(crate) fn take_started_alone(&self) -> bool {
+    pub fn take_started_alone(&self) -> bool {
         self.0.started_alone.swap(false, Ordering::Relaxed)
     }
 
     /// Takes the network handle that was created on joining, or binds a new one to the same
     /// address.
-    pub(crate) fn take_network(&self) -> Result<NetworkHandle, NetworkUnavailable> {
+    pub fn take_network(&self) -> Result<NetworkHandle, NetworkUnavailable> {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();
         }
@@ -431,16 +376,6 @@ impl Drop for Inner {
         if let Some(idle) = self.idle.lock().take() {
             idle.abort();
         }
-    }
-}
-
-impl fmt::Debug for Cluster {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster")
-            .field("id", &self.0.id)
-            .field("node", &self.0.node)
-            .field("members", &self.members())
-            .finish_non_exhaustive()
     }
 }
 

@@ -4,23 +4,29 @@ use std::time::SystemTime;
 
 use dd_gossip::{Medium, NodeId, SendError};
 
+/// The transport's medium, and its failures that need an operator.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TransportHealth {
-    pub(crate) medium: Medium,
+pub struct TransportHealth {
+    /// What the transport runs on, which decides the remedies in the status.
+    pub medium: Medium,
     /// The latest frame that the transport rejected with [`SendError::Size`].
-    pub(crate) rejected_frame: Option<RejectedFrame>,
+    pub rejected_frame: Option<RejectedFrame>,
 }
 
+/// A frame that was too large for the transport.
 #[derive(Clone, Debug)]
-pub(crate) struct RejectedFrame {
-    pub(crate) peer: NodeId,
-    pub(crate) bytes: usize,
-    pub(crate) at: SystemTime,
+pub struct RejectedFrame {
+    /// The node that the frame was for.
+    pub peer: NodeId,
+    /// The size of the frame.
+    pub bytes: usize,
+    /// When the transport rejected it.
+    pub at: SystemTime,
 }
 
 impl TransportHealth {
     /// Records that a frame for `peer` is lost, because the transport has returned `error`.
-    pub(crate) fn record_send_error(&mut self, peer: &NodeId, error: &SendError) {
+    pub fn record_send_error(&mut self, peer: &NodeId, error: &SendError) {
         let SendError::Size(bytes) = *error else {
             // The frame was expendable, or a `Disconnected` event for this peer will follow.
             return log!(trace, %peer, %error, "failed to send a frame");

@@ -76,8 +76,11 @@ impl ClusterConfig {
     /// Sets this node's identity. Its certificate also names the cluster.
     ///
     /// When the certificate expires, established connections stay open, but peers reject new ones
-    /// until you call [`Cluster::renew`](crate::Cluster::renew).
-    /// [`Cluster::valid_until`](crate::Cluster::valid_until) returns the expiry time.
+    /// until you call [`Cluster::renew`].
+    /// [`Cluster::valid_until`] returns the expiry time.
+    ///
+    /// [`Cluster::renew`]: ../dd_extension/struct.Cluster.html#method.renew
+    /// [`Cluster::valid_until`]: ../dd_extension/struct.Cluster.html#method.valid_until
     #[must_use]
     pub fn identity(mut self, identity: Identity) -> Self {
         (self.identity, self.secret) = (Some(identity), None);
@@ -103,37 +106,45 @@ impl ClusterConfig {
         self
     }
 
-    /// Sets the cluster size for [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap).
+    /// Sets the cluster size for [`Cluster::join_or_bootstrap`].
     /// Use the same number on every node.
     ///
     /// This also lets new nodes replace lost ones. Once at least `nodes` nodes, and at least two,
     /// have responded for a minute, a member that is down is removed and no longer counts towards
     /// majorities. They must include most of the members that it knew. Otherwise it counts until it
-    /// is [removed](crate::Cluster::remove) manually, so pods that come back under new names should
-    /// [leave](crate::Cluster::leave) when they stop.
+    /// is [removed][`Cluster::remove`] manually, so pods that come back under new names should
+    /// [leave][`Cluster::leave`] when they stop.
     ///
     /// Raise the number before growing the cluster. If it is too low, a node that is only
     /// partitioned is removed too, and its unreplicated writes are lost unless it returns within a
     /// day ([`SwimTiming::remove_after`]).
+    ///
+    /// [`Cluster::join_or_bootstrap`]: ../dd_extension/struct.Cluster.html#method.join_or_bootstrap
+    /// [`Cluster::remove`]: ../dd_extension/struct.Cluster.html#method.remove
+    /// [`Cluster::leave`]: ../dd_extension/struct.Cluster.html#method.leave
     #[must_use]
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);
         self
     }
 
-    /// Forbids [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap) to bootstrap a
+    /// Forbids [`Cluster::join_or_bootstrap`] to bootstrap a
     /// cluster, so that a node without data waits for an existing member.
     ///
     /// Set this on every node once the cluster exists. Otherwise a majority of nodes that have lost
     /// their data directories, and cannot reach the rest, start again with an empty store.
+    ///
+    /// [`Cluster::join_or_bootstrap`]: ../dd_extension/struct.Cluster.html#method.join_or_bootstrap
     #[must_use]
     pub fn join_only(mut self) -> Self {
         self.join_only = true;
         self
     }
 
-    /// Sets a channel on which [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap)
+    /// Sets a channel on which [`Cluster::join_or_bootstrap`]
     /// publishes a human-readable description of what it is waiting for.
+    ///
+    /// [`Cluster::join_or_bootstrap`]: ../dd_extension/struct.Cluster.html#method.join_or_bootstrap
     #[must_use]
     pub fn tell_waiting(mut self, progress: watch::Sender<String>) -> Self {
         self.waiting = Some(progress);
@@ -156,7 +167,9 @@ impl ClusterConfig {
     /// Each change crosses between two regions once, and then spreads within the region. Set a
     /// region on every node. This has no effect with a static peer list.
     ///
-    /// See [`StoreConfig::wan`](crate::StoreConfig::wan) for suitable store settings.
+    /// See [`StoreConfig::wan`] for suitable store settings.
+    ///
+    /// [`StoreConfig::wan`]: ../dd_extension/struct.StoreConfig.html#method.wan
     #[must_use]
     pub fn region(mut self, region: Region) -> Self {
         self.region = Some(region);
@@ -180,8 +193,8 @@ impl ClusterConfig {
     /// it at the same time.
     ///
     /// By default, changes are written every second
-    /// ([`StoreConfig::durability`](crate::StoreConfig::durability)), and
-    /// [`Store::persisted`](crate::Store::persisted) waits until they are on disk. A restarted node
+    /// ([`StoreConfig::durability`]), and
+    /// [`Store::persisted`] waits until they are on disk. A restarted node
     /// resumes with its saved member list, so `join`, `bootstrap` and `join_or_bootstrap` return
     /// immediately, whether or not other nodes respond.
     ///
@@ -190,6 +203,9 @@ impl ClusterConfig {
     /// [`JoinError::Copied`](crate::JoinError::Copied). If its seeds lead neither to itself nor
     /// to the saved address of a member, it also waits until a member connects, for up to 60 s. The
     /// [join timeout](Self::join_timeout) does not shorten that.
+    ///
+    /// [`StoreConfig::durability`]: ../dd_extension/struct.StoreConfig.html#structfield.durability
+    /// [`Store::persisted`]: ../dd_extension/struct.Store.html#method.persisted
     #[must_use]
     #[doc(alias("data directory"))]
     pub fn data(mut self, folder: impl Into<PathBuf>) -> Self {
@@ -197,8 +213,10 @@ impl ClusterConfig {
         self
     }
 
-    /// Sets how long [`Cluster::join`](crate::Cluster::join) waits for a member to respond.
+    /// Sets how long [`Cluster::join`] waits for a member to respond.
     /// Defaults to 10 s.
+    ///
+    /// [`Cluster::join`]: ../dd_extension/struct.Cluster.html#method.join
     #[must_use]
     pub fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = timeout;
@@ -217,8 +235,10 @@ impl ClusterConfig {
     ///
     /// Until then, deleted and expired counters keep their memory. A member that returns later
     /// loses the writes that only it has, unless it has a data directory from which to [merge
-    /// them](crate::Store::merge_aside). The shortest setting in the cluster applies, and
+    /// them][`Store::merge_aside`]. The shortest setting in the cluster applies, and
     /// [`SwimTiming::remove_after`] is the maximum.
+    ///
+    /// [`Store::merge_aside`]: ../dd_extension/struct.Store.html#method.merge_aside
     #[must_use]
     pub fn removal_grace(mut self, grace: Duration) -> Self {
         self.removal_grace = grace;
@@ -232,7 +252,9 @@ impl ClusterConfig {
     /// A disposable one is removed once it has been down for 15 s, or longer with slower probes, a
     /// longer idle timeout or regions. That also happens if it is only cut off.
     ///
-    /// Still call [`Cluster::leave`](crate::Cluster::leave) before a graceful stop.
+    /// Still call [`Cluster::leave`] before a graceful stop.
+    ///
+    /// [`Cluster::leave`]: ../dd_extension/struct.Cluster.html#method.leave
     #[must_use]
     #[doc(alias = "leave_on_stop")]
     pub fn disposable(mut self) -> Self {
