@@ -20,6 +20,7 @@ mod leaf;
 mod list;
 mod nesting;
 mod partial_syncs;
+mod public_paths;
 mod reverse;
 mod seals;
 mod serialization;

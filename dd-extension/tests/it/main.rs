@@ -44,6 +44,7 @@ mod owned;
 mod payloads;
 mod presence;
 mod problems;
+mod public_paths;
 mod quic;
 mod readers;
 mod realistic_cluster;

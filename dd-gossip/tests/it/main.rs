@@ -39,6 +39,7 @@ mod old_names;
 mod owned;
 mod profiles;
 mod protocol_violations;
+mod public_paths;
 mod push;
 mod queued_pushes;
 mod quorum;

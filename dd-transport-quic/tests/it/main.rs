@@ -15,6 +15,7 @@ mod late_replies;
 mod links;
 mod node;
 mod pairs;
+mod public_paths;
 mod redials;
 mod rogue;
 mod secrets;
