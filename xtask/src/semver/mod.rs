@@ -5,6 +5,7 @@
 //! rustdoc ourselves, and give the tool each public crate [merged](merge) with the others.
 
 mod merge;
+mod tested_paths;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,6 +28,8 @@ const PUBLIC: [&str; 5] = [
 ];
 /// The crate and name of a module that is public, but documented as internal.
 const INTERNAL: (&str, &str) = ("crdt_core", "kernel");
+/// The test in a public crate that imports the [paths that may be hidden](tested_paths).
+const IMPORT_TEST: &str = "tests/it/public_paths.rs";
 /// The optional features that add to the API.
 const FEATURES: &str = "redis,status-page,tower";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
@@ -51,18 +54,24 @@ impl Semver {
         fs::create_dir_all(&dir).context("creating target/semver")?;
         let source = tempfile::tempdir_in(&dir).context("creating a directory for the baseline")?;
         export(&self.baseline, source.path())?;
-        let sides = [
-            ("baseline", document(source.path(), &dir)?),
-            ("current", document(root(), &dir)?),
-        ];
+        let baseline = document(source.path(), &dir)?;
+        let current = document(root(), &dir)?;
         let mut failed = Vec::new();
         for name in PUBLIC {
+            let baseline = merge::merge(name, &baseline)?;
+            let mut current = merge::merge(name, &current)?;
+            let test = root().join(name.replace('_', "-")).join(IMPORT_TEST);
+            if test.exists() {
+                let code = fs::read_to_string(&test)
+                    .with_context(|| format!("reading {}", test.display()))?;
+                tested_paths::allow_hiding(&mut current, name, &code)?;
+            }
             let mut check = cargo();
             // Allow additions and nothing else, whatever the version numbers are.
             check.args(["semver-checks", "--release-type", "minor"]);
-            for (side, crates) in &sides {
+            for (side, json) in [("baseline", baseline), ("current", current)] {
                 let path = dir.join(format!("{name}-{side}.json"));
-                fs::write(&path, merge::merge(name, crates)?.to_string())
+                fs::write(&path, json.to_string())
                     .with_context(|| format!("writing {}", path.display()))?;
                 check.arg(format!("--{side}-rustdoc")).arg(path);
             }
