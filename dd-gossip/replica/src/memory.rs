@@ -39,7 +39,8 @@ impl Replica {
     /// Replaces the memory policy. A [reset](Self::reset) replica starts with the default one.
     ///
     /// ```
-    /// use dd_gossip::{MemoryPolicy, Replica, Time};
+    /// use dd_gossip::memory::MemoryPolicy;
+    /// use dd_gossip::{Replica, Time};
     ///
     /// fn limit_memory(replica: &mut Replica, now: Time, limit: u64) {
     ///     let staged = replica.memory_readings().staged.map_or(0, |staged| staged.bytes);

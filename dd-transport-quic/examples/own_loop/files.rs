@@ -1,10 +1,11 @@
-//! A data directory for [`DiskLog`](dd_gossip::DiskLog). Only one process may use it at a time.
+//! A data directory for [`DiskLog`](dd_gossip::disk::DiskLog). Only one process may use it at a
+//! time.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use dd_gossip::Storage;
+use dd_gossip::disk::Storage;
 
 pub(crate) struct Files(PathBuf);
 

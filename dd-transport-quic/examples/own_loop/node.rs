@@ -10,9 +10,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use crdt_core::Crdt;
+use dd_gossip::disk::DiskLog;
 use dd_gossip::{
-    Config, DiskLog, Event, Membership, NodeId, Replica, SendError, Swim, SwimTiming, Time,
-    Transport, TransportEvent, UpdateError, membership_frame, membership_message,
+    Config, Event, Membership, NodeId, Replica, SendError, Swim, SwimTiming, Time, Transport,
+    TransportEvent, UpdateError, membership_frame, membership_message,
 };
 use dd_transport_quic::QuicTransport;
 use tokio::time::{Instant, Sleep, sleep};
