@@ -22,7 +22,7 @@ use crate::core::Core;
 use crate::core::marks::{are_foreign, has_events, has_outdated_deletes, is_established};
 use crate::core::peer::control_queue::ControlFrame;
 use crate::core::peer::{Peer, Process};
-use crate::core::peers::Mark;
+use crate::core::peers::PeerFlag;
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::foreign";
@@ -174,7 +174,7 @@ impl Core {
         process.control.add(ControlFrame::Features);
         process.control.add(ControlFrame::Digest);
         let (is_fed, must_answer) = (process.is_fed(), peer.must_answer());
-        self.peers.mark(Mark::Fed, node, is_fed);
+        self.peers.set_flag(PeerFlag::Fed, node, is_fed);
         self.handle_peer_up(now, node, must_answer);
         Some(theirs)
     }

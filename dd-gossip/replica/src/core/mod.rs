@@ -49,7 +49,7 @@ use crate::core::events::{Counts, Event};
 use crate::core::health::Health;
 use crate::core::marks::AddedMarks;
 use crate::core::peer::Peer;
-use crate::core::peers::{Mark, Peers};
+use crate::core::peers::{PeerFlag, Peers};
 use crate::core::pushes::PushCache;
 use crate::core::read_replicas::Role;
 use crate::core::regions::Regions;
@@ -161,7 +161,11 @@ impl Core {
         );
         let is_loaded = self.is_caught_up() || self.startup.has_synced;
         let start = (self.is_caught_up(), is_loaded, self.role, &self.health);
-        let peers = (&self.peers, self.peers.marked(Mark::Fed), &self.regions);
+        let peers = (
+            &self.peers,
+            self.peers.flagged(PeerFlag::Fed),
+            &self.regions,
+        );
         let rest = (&self.anti_entropy, self.syncing.unsettled(), &self.events);
         write!(out, "{process:?}{start:?}{peers:?}{rest:?}")
     }

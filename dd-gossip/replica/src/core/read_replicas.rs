@@ -27,7 +27,7 @@ use crate::core::peer::{
     ACCEPTS_LOGS, APP_FEATURE, COUNTS_SUBSCRIBERS, FEATURES, FED, FORWARDS_SECURELY, KNOWS_TERM,
     Peer, Process, READS,
 };
-use crate::core::peers::{Mark, Peers};
+use crate::core::peers::{PeerFlag, Peers};
 use crate::core::regions::Regions;
 
 /// How long a read replica may have events that its source lacks before it is reset. Usually the
@@ -148,7 +148,7 @@ impl Peers {
             process.push.relay_at = None;
         }
         let is_fed = peer.process.as_ref().is_some_and(Process::is_fed);
-        self.mark(Mark::Fed, node, is_fed);
+        self.set_flag(PeerFlag::Fed, node, is_fed);
         self.record_app_features(node, features);
     }
 }
@@ -201,7 +201,7 @@ impl Core {
             let process = self.peers.process(node);
             process.is_some_and(|process| process.wants_sync)
         };
-        let fed = self.peers.marked(Mark::Fed).iter();
+        let fed = self.peers.flagged(PeerFlag::Fed).iter();
         let waiting: Vec<NodeId> = fed.filter(waits).cloned().collect();
         if waiting.is_empty() || !self.may_feed(now) {
             return;
@@ -235,11 +235,11 @@ impl Core {
 
     /// Forwards newly received events to read replicas and to the gateways of other regions.
     pub(crate) fn feed(&mut self, now: Time) {
-        if self.peers.marked(Mark::Fed).is_empty() {
+        if self.peers.flagged(PeerFlag::Fed).is_empty() {
             return;
         }
         self.start_read_replica_syncs(now);
-        for node in self.peers.marked(Mark::Fed).clone() {
+        for node in self.peers.flagged(PeerFlag::Fed).clone() {
             self.schedule_push(now, &node);
         }
     }

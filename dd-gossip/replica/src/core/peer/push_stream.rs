@@ -19,7 +19,7 @@ use dd_gossip_types::{NodeId, Time};
 use crate::core::Core;
 use crate::core::peer::catch_up::CatchUp;
 use crate::core::peer::control_queue::ControlFrame;
-use crate::core::peers::{Mark, Peers};
+use crate::core::peers::{PeerFlag, Peers};
 
 /// The pushes that arrive from a peer.
 #[derive(Clone, Debug, Default)]
@@ -68,15 +68,15 @@ impl Peers {
     /// next push. They may be waiting to confirm a third node's events, which we only acknowledge
     /// to that node.
     pub(crate) fn report_after_skipped_requests(&mut self, now: Time) {
-        if self.marked(Mark::SkippedRequest).is_empty() {
+        if self.flagged(PeerFlag::SkippedRequest).is_empty() {
             return;
         }
-        for node in self.marked(Mark::SkippedRequest).clone() {
+        for node in self.flagged(PeerFlag::SkippedRequest).clone() {
             match self.process_mut(&node) {
                 Ok(process) if process.catch_up.pushes.awaits_push => {
                     process.queue_context(now, false)
                 }
-                _ => self.mark(Mark::SkippedRequest, &node, false),
+                _ => self.set_flag(PeerFlag::SkippedRequest, &node, false),
             }
         }
     }
