@@ -1,4 +1,5 @@
-//! The state of fetching missing events from a peer.
+//! The state of receiving events from a peer: its ordinary pushes, and the missing events that we
+//! fetch from it.
 
 use crdt_core::Context;
 use dd_gossip_sync::{FrameLoss, IncomingSync};
