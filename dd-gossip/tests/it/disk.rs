@@ -595,7 +595,6 @@ fn resumed_process_gets_a_later_incarnation_regardless_of_its_clock() {
     net.connect_all();
     net.converge();
     assert_eq!(net["b"].view::<PnCounter>(b"hits").value(), 4);
-    let _ = config("a", &[]);
 }
 
 #[test]
