@@ -61,6 +61,7 @@ impl ByteStore {
 
     /// Deprecated alias of [`write_permit`](Self::write_permit).
     #[deprecated(note = "now `write_permit`")]
+    #[doc(hidden)]
     pub async fn turn(&self) -> WritePermit {
         self.write_permit().await
     }
@@ -71,12 +72,14 @@ impl ByteStore {
     ///
     /// Fails if another task holds an exclusive permit.
     #[deprecated(note = "now `try_write_permit`")]
+    #[doc(hidden)]
     pub fn try_turn(&self) -> Result<WritePermit, TryLockError> {
         self.try_write_permit()
     }
 
     /// Deprecated alias of [`exclusive_permit`](Self::exclusive_permit).
     #[deprecated(note = "now `exclusive_permit`")]
+    #[doc(hidden)]
     pub async fn alone(&self) -> ExclusivePermit {
         self.exclusive_permit().await
     }

@@ -215,12 +215,14 @@ impl ByteStore {
 
     /// Publishes the expiry time of the Redis server's certificate in the metrics.
     #[deprecated(note = "now `contribute(Contribution::RedisCertificateEnds, …)`")]
+    #[doc(hidden)]
     pub fn show_certificate_end(&self, ends: &Arc<AtomicU64>) {
         self.contribute(Contribution::RedisCertificateEnds, ends);
     }
 
     /// Publishes the number of connected Redis clients in the status.
     #[deprecated(note = "now `contribute(Contribution::RedisClients, …)`")]
+    #[doc(hidden)]
     pub fn show_clients(&self, clients: &Arc<AtomicUsize>) {
         self.contribute(Contribution::RedisClients, clients);
     }
