@@ -3,6 +3,7 @@
 use crate::api::Store;
 use crate::error::StoreError;
 
+/// # Backpressure
 impl Store {
     /// Waits until the other nodes can keep up with more writes.
     ///

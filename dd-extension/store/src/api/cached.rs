@@ -86,6 +86,7 @@ struct Reading {
     is_expired: bool,
 }
 
+/// # Cached handles
 impl Store {
     /// Returns a handle that keeps the result of `decode` for the value at `key`. A missing key
     /// reads as the empty value. See [`Cached`] for the guarantees.

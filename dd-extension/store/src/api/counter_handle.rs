@@ -59,6 +59,7 @@ struct Shared {
     is_writable: AtomicBool,
 }
 
+/// # Counter handles
 impl Store {
     /// Returns a handle for frequent increments of the counter at `key`. See [`CounterHandle`] for
     /// the guarantees.

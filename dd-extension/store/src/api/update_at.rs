@@ -50,6 +50,7 @@ impl<R: fmt::Debug> fmt::Debug for UpdateAt<R> {
     }
 }
 
+/// # Quorum writes
 impl Store {
     /// Applies a local [`update`](Self::update) immediately, and returns a future that completes
     /// when the update is on the number of nodes that `consistency` requires.
