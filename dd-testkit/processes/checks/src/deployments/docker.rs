@@ -62,7 +62,7 @@ pub(super) fn test_compose(sandbox: &Sandbox) -> Result<()> {
     sandbox.step("install, and restart everything", &script)?;
     let script = format!("{HELPERS}\n{SECOND_PORT}");
     sandbox.step("primary.yaml fails over", &script)?;
-    let enable = documented("deploying.md", "unset COMPOSE_FILE")?;
+    let enable = documented("primary.md", "unset COMPOSE_FILE")?;
     let script = format!("{HELPERS}\n{enable}\n{ALIASES}");
     sandbox.step("move port 6379 to the primary", &script)?;
     let queue = Queue::start(sandbox, HELPERS, "127.0.0.1:{6379,6380,6381}")?;

@@ -160,7 +160,7 @@ fn install(sandbox: &Sandbox) -> Result<()> {
         cli 0 incr writes > ~/writes; intact"
     );
     step(sandbox, "install with the default values", &script)?;
-    let enable = deploying("--reuse-values --set primary.default=true")?;
+    let enable = documented("primary.md", "--reuse-values --set primary.default=true")?;
     let script = format!("{CONNECT}\n{enable}\n{MOVED}\nintact");
     step(sandbox, "move port 6379 to the primary", &script)?;
     let script = format!(
