@@ -1,0 +1,166 @@
+//! `crdt-core`, with wall-clock timestamps, which take more space than those of a plain `update`.
+
+use anyhow::{Context, Result};
+use crdt_core::{
+    Causal, Crdt, Delta, EwFlag, FileWrite, List, LwwMap, LwwRegister, OrMap, Payload, ReplicaId,
+    Timestamp, record,
+};
+
+use super::{Document, Replica, Stored};
+use crate::model::{Board, Card, CardChange, Entry, Log, Playlist, PlaylistEdit};
+
+/// The simulated clock's start, in milliseconds since the Unix epoch.
+const START_MILLIS: u64 = 1_800_000_000_000;
+/// Simulated time between two edits.
+const MILLIS_PER_EDIT: u64 = 1234;
+
+pub(crate) struct CrdtCore<T: Crdt> {
+    value: Causal<T>,
+    now_millis: u64,
+}
+
+impl<T: Crdt> CrdtCore<T> {
+    fn update(&mut self, update: impl FnOnce(&mut T::Edit<'_>)) -> Result<Vec<u8>> {
+        self.now_millis += MILLIS_PER_EDIT;
+        let now = Timestamp::from_millis(self.now_millis);
+        Ok(self.value.update_at(now, update)?.delta.encode())
+    }
+}
+
+impl<T: Crdt> Replica for CrdtCore<T> {
+    fn new(id: u128) -> Result<Self> {
+        Ok(Self {
+            value: Causal::new(ReplicaId::from_bytes(id.to_le_bytes())),
+            now_millis: START_MILLIS,
+        })
+    }
+
+    fn load(file: &[u8], id: u128) -> Result<Self> {
+        Ok(Self {
+            value: Causal::load(file, ReplicaId::from_bytes(id.to_le_bytes()))?,
+            now_millis: START_MILLIS,
+        })
+    }
+
+    fn save(&mut self) -> Result<Vec<u8>> {
+        Ok(self.value.save())
+    }
+
+    fn apply(&mut self, deltas: &[Vec<u8>]) -> Result<()> {
+        for delta in deltas {
+            self.now_millis += MILLIS_PER_EDIT;
+            self.value.apply(&Delta::load(delta)?)?;
+        }
+        Ok(())
+    }
+
+    fn store_each(&mut self, deltas: &[Vec<u8>]) -> Result<Stored> {
+        let mut file = Vec::new();
+        let mut written_bytes = 0;
+        for delta in deltas {
+            self.value.apply(&Delta::load(delta)?)?;
+            let write = self.value.save_changes().context("nothing to save")?;
+            let bytes = match &write {
+                FileWrite::Append { bytes, .. } => bytes,
+                FileWrite::Replace(bytes) => {
+                    file.clear();
+                    bytes
+                }
+            };
+            file.extend(bytes);
+            written_bytes += bytes.len();
+            self.value.mark_saved(&write);
+        }
+        Ok(Stored {
+            written_bytes,
+            file: Some(file),
+        })
+    }
+}
+
+impl<T: Payload + Clone + Default + PartialEq + 'static> Document<Log<T>> for CrdtCore<List<T>> {
+    fn edit(&mut self, element: &T) -> Result<Vec<u8>> {
+        self.update(|log| log.push_back(element))
+    }
+
+    fn read(&self) -> Result<Log<T>> {
+        Ok(Log(self.value.view().iter().collect::<Result<_, _>>()?))
+    }
+}
+
+impl Document<Playlist> for CrdtCore<List<String>> {
+    fn edit(&mut self, edit: &PlaylistEdit) -> Result<Vec<u8>> {
+        self.update(|songs| match edit {
+            PlaylistEdit::Insert { index, song } => {
+                songs.insert(*index, song);
+            }
+            PlaylistEdit::Remove { index } => {
+                songs.remove(*index);
+            }
+            PlaylistEdit::Move { from, to, song } => {
+                songs.remove(*from);
+                songs.insert(*to, song);
+            }
+        })
+    }
+
+    fn read(&self) -> Result<Playlist> {
+        Ok(Playlist(
+            self.value.view().iter().collect::<Result<_, _>>()?,
+        ))
+    }
+}
+
+record! {
+    pub(crate) struct CardRecord: "card", CardView, CardEdit {
+        title: LwwRegister<String>,
+        column: LwwRegister<String>,
+        done: EwFlag,
+    }
+}
+
+impl Document<Board> for CrdtCore<OrMap<String, CardRecord>> {
+    fn edit(&mut self, (id, change): &(String, CardChange)) -> Result<Vec<u8>> {
+        self.update(|cards| match change {
+            CardChange::Add(new) => {
+                let mut card = cards.entry(id);
+                card.title().set(&new.title);
+                card.column().set(&new.column);
+                card.done().set(new.done);
+            }
+            CardChange::Title(title) => cards.entry(id).title().set(title),
+            CardChange::Column(column) => cards.entry(id).column().set(column),
+            CardChange::Done(done) => cards.entry(id).done().set(*done),
+            CardChange::Delete => {
+                cards.remove(id);
+            }
+        })
+    }
+
+    fn read(&self) -> Result<Board> {
+        let mut board = Board::default();
+        for (id, fields) in self.value.view() {
+            let card = Card {
+                title: fields.title().get()?.context("missing title")?,
+                column: fields.column().get()?.context("missing column")?,
+                done: fields.done().is_on(),
+            };
+            board.0.insert(id, card);
+        }
+        Ok(board)
+    }
+}
+
+impl Document<Entry> for CrdtCore<LwwMap<String, u32>> {
+    fn edit(&mut self, number: &u32) -> Result<Vec<u8>> {
+        self.update(|map| map.insert(Entry::KEY, number))
+    }
+
+    fn read(&self) -> Result<Entry> {
+        self.value
+            .view()
+            .get(Entry::KEY)?
+            .map(Entry)
+            .context("missing entry")
+    }
+}
