@@ -113,13 +113,18 @@ impl Summary {
     }
 
     #[inline]
-    fn add_origins(&mut self, mut new: Vec<(u32, u64)>) {
+    fn add_origins(&mut self, new: Vec<(u32, u64)>) {
         if !new.is_empty() {
-            new.extend_from_slice(self.newest());
-            new.sort_by_key(|(origin, seq)| (*origin, core::cmp::Reverse(*seq)));
-            new.dedup_by_key(|(origin, _)| *origin);
-            self.newest = Newest::Many(new.into());
+            self.add_origins_slow(new);
         }
+    }
+
+    #[cold]
+    fn add_origins_slow(&mut self, mut new: Vec<(u32, u64)>) {
+        new.extend_from_slice(self.newest());
+        new.sort_by_key(|(origin, seq)| (*origin, core::cmp::Reverse(*seq)));
+        new.dedup_by_key(|(origin, _)| *origin);
+        self.newest = Newest::Many(new.into());
     }
 
     fn raise_slow(&mut self, origin: u64, seq: u64) {
