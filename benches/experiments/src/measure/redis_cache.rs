@@ -30,7 +30,7 @@ const ORDINARY_COLUMNS: [Column; 7] = [
     number("processes", "", 0),
     number("peer, CPU", "us", 1),
     number("ours, CPU", "us", 1),
-    number("peer over ours", "", 2),
+    number("ours over peer", "", 2),
     number("peer, p99", "us", 0),
     number("ours, p99", "us", 0),
 ];
@@ -100,7 +100,7 @@ impl Comparison<'_> {
                 &["--appendonly", "yes"],
             )?)?;
             let ours = measure(Setup::nodes(self.node, processes, &settings)?)?;
-            let ratio = peer.0.zip(ours.0).map(|(peer, ours)| peer / ours);
+            let ratio = peer.0.zip(ours.0).map(|(peer, ours)| ours / peer);
             report.row(cells![
                 size, processes, peer.0, ours.0, ratio, peer.1, ours.1
             ])?;

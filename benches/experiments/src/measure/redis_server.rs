@@ -81,11 +81,11 @@ const COLUMNS: [Column; 10] = [
     number("processes", "", 0),
     number("Redis, CPU", "us", 2),
     number("ours, CPU", "us", 2),
-    number("Redis over ours", "", 2),
+    number("ours over Redis", "", 2),
     number("Redis", "/s", 0),
     number("ours", "/s", 0),
     number("before, CPU", "us", 2),
-    number("before over ours", "", 2),
+    number("ours over before", "", 2),
     number("before", "/s", 0),
 ];
 const MEMORY_COLUMNS: [Column; 5] = [
@@ -395,17 +395,17 @@ fn geometric_mean(values: Vec<f64>) -> f64 {
 /// Builds a row from the `samples` of Redis, our node and optionally the older node.
 fn row(name: String, processes: usize, samples: &[Sample]) -> Vec<Cell> {
     let [redis, ours, before] = [0, 1, 2].map(|at| samples.get(at).copied().unwrap_or_default());
-    let over_ours = |other: Sample| Some(other.cpu? / ours.cpu?);
+    let ours_over = |other: Sample| Some(ours.cpu? / other.cpu?);
     cells![
         name,
         processes,
         redis.cpu,
         ours.cpu,
-        over_ours(redis),
+        ours_over(redis),
         redis.per_second,
         ours.per_second,
         before.cpu,
-        over_ours(before),
+        ours_over(before),
         before.per_second,
     ]
 }
