@@ -30,8 +30,8 @@ const PUBLIC: [&str; 5] = [
 const INTERNAL: (&str, &str) = ("crdt_core", "kernel");
 /// The test in a public crate that imports the [paths that may be hidden](tested_paths).
 const IMPORT_TEST: &str = "tests/it/public_paths.rs";
-/// The optional features that add to the API.
-const FEATURES: &str = "redis,status-page,tower";
+/// The optional features that add to the API. An older revision may lack some.
+const FEATURES: [&str; 4] = ["documents", "redis", "status-page", "tower"];
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --document-private-items \
                              --document-hidden-items --cap-lints=allow";
 
@@ -110,6 +110,12 @@ fn document(source: &Path, target: &Path) -> Result<BTreeMap<String, Value>> {
     let metadata = metadata.context("running cargo metadata")?.stdout;
     let metadata: Value = serde_json::from_slice(&metadata).context("reading cargo metadata")?;
     let packages = metadata["packages"].as_array().into_iter().flatten();
+    let exists = |feature: &&str| {
+        packages
+            .clone()
+            .any(|package| package["features"][feature].is_array())
+    };
+    let features: Vec<&str> = FEATURES.into_iter().filter(exists).collect();
     let names: Vec<&str> = packages
         .filter(|package| package["publish"].is_null())
         .filter_map(|package| package["name"].as_str())
@@ -125,7 +131,7 @@ fn document(source: &Path, target: &Path) -> Result<BTreeMap<String, Value>> {
         "--no-deps",
         "--lib",
         "--features",
-        FEATURES,
+        &features.join(","),
     ];
     run(cargo(&doc).args(selection()))?;
     let read = |package: &&str| {
