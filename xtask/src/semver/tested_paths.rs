@@ -6,12 +6,16 @@
 //! The tool treats a hidden path as public if it is also deprecated. We therefore mark the tested
 //! paths as deprecated in its input, which leaves all its other checks of them in force.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
 /// Deprecates each path of the crate `name` that the source code `test` imports. `json` is the
 /// crate's merged documentation.
 pub(super) fn allow_hiding(json: &mut Value, name: &str, test: &str) -> Result<()> {
+    ensure!(
+        !test.contains("cfg") && !test.contains("/*"),
+        "remove `cfg` and block comments from the import test of {name}, because they can disable an import"
+    );
     let index = json["index"].as_object();
     let ids = index.context("rustdoc's output has no index")?.keys();
     let paths = json["paths"].as_object().into_iter().flatten();
@@ -137,6 +141,13 @@ mod tests {
         }
         assert_eq!(json, expected);
         Ok(())
+    }
+
+    #[test]
+    fn an_import_that_may_not_be_compiled_is_refused() {
+        for test in ["#[cfg(any())]\nuse store::Log;", "/*\nuse store::Log;\n*/"] {
+            assert!(allow_hiding(&mut documentation(), "store", test).is_err());
+        }
     }
 
     #[test]
