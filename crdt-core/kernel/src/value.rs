@@ -94,7 +94,7 @@ pub struct EntryRef<'a> {
 }
 
 /// A borrowed [`Value`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Eq)]
 pub enum ValueRef<'a> {
     /// No data.
     Unit,
@@ -102,6 +102,20 @@ pub enum ValueRef<'a> {
     Bytes(&'a [u8]),
     /// One replica's share of a counter.
     Run(Run),
+}
+
+impl PartialEq for ValueRef<'_> {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        match (*self, *other) {
+            (Self::Unit, Self::Unit) => true,
+            // Versions of a tree share their large payloads. Without the first check, finding a
+            // small change would read every such payload beside it.
+            (Self::Bytes(a), Self::Bytes(b)) => core::ptr::eq(a, b) || a == b,
+            (Self::Run(a), Self::Run(b)) => a == b,
+            (Self::Unit | Self::Bytes(_) | Self::Run(_), _) => false,
+        }
+    }
 }
 
 impl Value {
