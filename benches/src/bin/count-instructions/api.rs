@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use benches::spread;
-use crdt_core::PnCounter;
+use crdt_core::{LwwMap, PnCounter};
 use dd_gossip::NodeId;
 use dd_store::{Cluster, DistributedData, Key, Store, StoreConfig};
 use tokio::runtime::{Builder, Runtime};
@@ -180,4 +180,27 @@ pub(crate) fn add_through_handle(size: u64) -> usize {
             black_box(store.read(&keys[0], |c| c.value()).expect(RUNNING));
         });
     })
+}
+
+/// Counts finding the one new entry of a map that also has a large payload, as each request for a
+/// document does. The payload's size must not matter.
+pub(crate) fn diff_beside_large_payload(_size: u64) -> usize {
+    let nodes = Nodes::filled(1, 0);
+    let store = &nodes.stores[0];
+    let key = Key::<LwwMap<u64, String>>::new("map");
+    let [before, after] = [(0, 500_000), (1, 10)].map(|(entry, len)| {
+        store
+            .update(&key, |map| map.insert(&entry, &"x".repeat(len)))
+            .expect(RUNNING);
+        store.get(&key).expect(RUNNING)
+    });
+    counted(&mut || {
+        for _ in 0..BATCH {
+            assert_eq!(
+                black_box(&before).view().differences(&after.view()).count(),
+                1
+            );
+        }
+    });
+    BATCH as usize
 }

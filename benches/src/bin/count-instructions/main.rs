@@ -51,6 +51,10 @@ const STORE: &[Operation] = &[
         "store API: add through a counter handle",
         api::add_through_handle,
     ),
+    (
+        "store API: diff a map beside a large payload",
+        api::diff_beside_large_payload,
+    ),
     ("store: add to a new counter", store::add_new),
     ("store: add to a counter", store::add_existing),
     (
