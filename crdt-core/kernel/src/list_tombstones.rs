@@ -67,9 +67,14 @@ impl DotStore {
 
     /// Returns the number of events that have a removal, including collected overwrites.
     pub(super) fn removal_count(&self) -> usize {
+        self.tombstone_count() + self.overwrite_count()
+    }
+
+    /// Returns the number of overwrites, including collected ones.
+    pub(super) fn overwrite_count(&self) -> usize {
         let subtree = &self.root.subtree;
         let here = EventHeaders(&subtree.events).filter(EventHeader::is_overwrite);
-        self.tombstone_count() + subtree.below.summary.overwrites as usize + here.count()
+        subtree.below.summary.overwrites as usize + here.count()
     }
 
     /// Returns `true` if there may be a tombstone to collect, if only that of an overwrite.

@@ -34,11 +34,13 @@ impl DotStore {
             .iter()
             .for_each(|group| self.insert_atomic_group(group));
         self.root = Merge::new(self, other).run();
-        let mut summary = self.root.subtree.below.summary.clone();
-        summary.add_events(&self.root.subtree.events);
-        for (origin, seq) in summary.newest().iter().filter(|_| summary.overwrites > 0) {
-            let origin = self.root.tables.origin((*origin).into());
-            self.overwrites.raise(origin, *seq);
+        if self.overwrite_count() > 0 {
+            let mut summary = self.root.subtree.below.summary.clone();
+            summary.add_events(&self.root.subtree.events);
+            for (origin, seq) in summary.newest() {
+                let origin = self.root.tables.origin((*origin).into());
+                self.overwrites.raise(origin, *seq);
+            }
         }
         self.clear_recent_paths();
         self.merge_context(&other.context, &other.floor);
