@@ -298,7 +298,7 @@ impl EventHeaders<'_> {
 impl Iterator for EventHeaders<'_> {
     type Item = EventHeader;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<EventHeader> {
         let (kind, mut rest) = self.0.split_first()?;
         let head = EventHeader {
