@@ -135,6 +135,30 @@ fn another_member_replaces_a_gateway_or_its_source() {
 }
 
 #[test]
+fn gateway_that_is_ahead_of_its_new_source_gets_pushes() {
+    // In the second cluster, "a" is the gateway for two regions, and asks one source at a time.
+    for names in [&ALL[..], &["a", "g", "h", "i", "x", "y", "z"]] {
+        let mut links = pairs(names, names);
+        links.retain(|(one, other)| region(one) < region(other));
+        for busy in ["a", "x"] {
+            let mut net = in_regions(names, Timing::default());
+            cut(&mut net, &links);
+            insert(&mut net, busy, "key", "during the partition");
+            net.run_millis(1_000);
+            heal(&mut net, &links);
+            net.run_millis(200);
+            net.assert_equal();
+
+            for writer in names {
+                insert(&mut net, writer, "key", writer);
+                net.run_millis(5);
+                net.assert_equal();
+            }
+        }
+    }
+}
+
+#[test]
 fn events_arrive_when_only_the_gateway_is_partitioned() {
     let mut net = two_regions();
     let (_, gateway) = gateways(&mut net)[0];

@@ -18,8 +18,8 @@ pub(crate) struct CatchUp {
     /// When we first requested missing events from the peer, or last received some of them.
     /// Cleared once all have arrived.
     pub(crate) asked: Option<Time>,
-    /// Whether the peer has events that we are missing, but we postponed the request because we are
-    /// already fetching from another peer.
+    /// Whether we need a sync from the peer, but postponed the request because we are already
+    /// fetching from another peer.
     pub(crate) deferred: bool,
     /// When we discarded data from the peer and postponed the request, if we try again soon.
     pub(crate) deferred_at: Option<Time>,
