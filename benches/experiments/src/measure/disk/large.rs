@@ -11,7 +11,7 @@ use dd_extension::types::LwwRegister;
 
 use super::Row;
 use super::updates::next;
-use crate::measure::threads::Node;
+use crate::measure::threads::{Node, until};
 use crate::measure::times::Times;
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
@@ -32,13 +32,15 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         set(&node, at, 0)?;
     }
     node.persist()?;
-    // Trigger a compaction with one more commit. It is due because the first commit was much larger
-    // than the empty store's snapshot.
-    set(&node, 0, 1)?;
-    node.persist()?;
+    // The first new file may be from a compaction that began during the writes, and so have a log.
+    for _ in 0..2 {
+        let before = newest(folder)?;
+        node.store.compact()?;
+        until("the file is compacted", || Ok(newest(folder)? > before))?;
+    }
+    node.stop()?;
     let base = size(folder)?;
     row("after compaction; payload", "MB", base, Some(payload))?;
-    node.stop()?;
     let (node, took) = start(folder, keys)?;
     row("startup after compaction", "s", took, None)?;
 
