@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use dd_extension::types::LwwRegister;
-use dd_extension::{Keys, Readiness, StoreConfig};
+use dd_extension::{Keys, StoreConfig};
 
 use super::report::{About, Cell, Output, Report, processors};
 use super::small_writes::{COLUMNS, SmallWrites, row};
@@ -57,11 +57,6 @@ impl Large {
             None => Node::start_with(at, &addresses, config),
         };
         let (a, b) = (start(0)?, start(1)?);
-        // A new cluster changes its seals when it becomes ready, which would stop the rebasing of
-        // the sync that we measure.
-        until("the first node is ready", || {
-            Ok(a.store.readiness() == Readiness::Ready)
-        })?;
         let small = self.small.begin();
         report.row(row("a to b: no other load", &small.alone((&a, &b))?))?;
 
