@@ -118,7 +118,11 @@ mod slow {
         let runtime = runtime_with_one_blocking_thread();
         let served = runtime.block_on(limited_to(1 << 30));
         let (mut client, mut other) = (served.connect(), served.connect());
+        add_pairs(&mut other, "ZADD z", LARGE);
         let mut pop = |commands: &[u8], replies: usize, fill: bool| {
+            if fill {
+                assert_eq!(other.ask("DEL z"), ":1");
+            }
             served.store.by_bytes().reclaim_caches();
             let release = hold_blocking_thread(&runtime);
             client.send(commands);
@@ -130,7 +134,8 @@ mod slow {
             }
             // Wait until the command is waiting for its index, which is then in the cache but still
             // empty.
-            wait_until("deferred", || index_bytes(&mut other) > 0);
+            let what = format!("deferring {}, fill: {fill}", commands.escape_ascii());
+            wait_until(&what, || index_bytes(&mut other) > 0);
             assert_eq!(other.ask("ZCARD z"), format!(":{LARGE}"));
             // Add a member while the pop is waiting. The pop must return that member.
             assert_eq!(other.ask("ZADD z -1 first"), ":1");
@@ -139,11 +144,13 @@ mod slow {
             assert!(reply.contains("\"first\""), "{reply}");
             reply
         };
-        pop(b"BZPOPMIN z 0\r\n", 1, true);
         pop(b"BZPOPMIN z 0\r\n", 1, false);
         pop(b"INCR n\r\nINCR n\r\nZPOPMIN z\r\n", 3, false);
         let reply = pop(b"MULTI\r\nINCR n\r\nZPOPMIN z\r\nEXEC\r\n", 4, false);
         assert!(reply.starts_with("*[:3, "), "{reply}");
+        // This comes last, because the task that serves blocked clients can outlast the reply. If we
+        // held the blocking thread again, it would wait there with the exclusive permit.
+        pop(b"BZPOPMIN z 0\r\n", 1, true);
         // On a busy machine any script can be slow, so only check that this script takes effect exactly
         // once.
         let script = b"return {redis.call('incr', 'n'), redis.pcall('zpopmin', ARGV[1])}";
