@@ -49,6 +49,15 @@ fn survivor_of_a_pair_deletes_the_keys_of_the_other() {
 }
 
 #[test]
+fn deletion_does_not_wait_for_a_member_that_is_down_but_still_connected() {
+    let mut net = owning();
+    net.pause_link("a", "b");
+    set_down(&mut net, "b", &NAMES, &["a"]);
+    net.run_millis(2_100);
+    assert!(!stores_key(&net, "b"));
+}
+
+#[test]
 fn grace_period_starts_when_a_majority_answers() {
     let all = ["a", "b", "c"];
     // In the first case, the failure detector has not noticed that `c` is lost too.

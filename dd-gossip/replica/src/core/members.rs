@@ -68,10 +68,13 @@ impl Peers {
         DELETION_STAGGER * self.deletion_turn(config)
     }
 
-    /// Returns the number of connected members with lower names than this node.
+    /// Returns the number of connected members with lower names than this node. Those that are down
+    /// don't count, because their connections time out seconds later.
     pub(crate) fn deletion_turn(&self, config: &Config) -> u32 {
-        let before = self.other_members().filter(|node| **node < config.node);
-        before.filter(|node| self.is_up(node)).count() as u32
+        self.values()
+            .filter(|peer| peer.is_counted() && peer.node < config.node)
+            .filter(|peer| peer.process.is_some() && peer.state != Some(MemberState::Down))
+            .count() as u32
     }
 }
 
