@@ -117,6 +117,8 @@ fn owner_writes_its_keys_again_when_it_loses_members_that_may_delete_them() {
     }
     let written = |net: &Net| net["a"].context().max(net["a"].replica_id());
     net.converge();
+    // In a fixed list, every member counts as a voter.
+    net["a"].assume_fixed_members();
     // Only `b` is connected, so the versions of the others are not known.
     for (down, renewals) in [
         (&[][..], 0),

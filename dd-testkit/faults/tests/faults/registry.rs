@@ -19,6 +19,8 @@ struct Seen {
     listed: BTreeSet<usize>,
     /// The owners whose service has disappeared at some time.
     lost: BTreeSet<usize>,
+    /// The owners whose service was written again while it was listed.
+    renewed: BTreeSet<usize>,
 }
 
 struct Registry(Vec<Arc<Mutex<Seen>>>);
@@ -76,8 +78,8 @@ fn register(store: &Store, node: usize) -> Arc<Mutex<Seen>> {
                 if change.is_gone() {
                     seen.listed.remove(&owner);
                     seen.lost.insert(owner);
-                } else {
-                    seen.listed.insert(owner);
+                } else if !seen.listed.insert(owner) {
+                    seen.renewed.insert(owner);
                 }
             }
         }
@@ -102,6 +104,7 @@ fn a_returning_node_leaves_the_registry_alone() {
         registry.assert_lists(&[0], &[0]);
         registry.assert_lists(&[1, 2], &[1, 2]);
         assert_eq!([stored(cluster, 0).await, stored(cluster, 1).await], [3, 2]);
+        assert_eq!(registry.0[1].lock().renewed, BTreeSet::new());
         cluster.heal();
         cluster.wait(10).await;
         registry.assert_lists(&[0, 1, 2], &[0, 1, 2]);
@@ -201,6 +204,27 @@ fn new_nodes_do_not_let_a_minority_delete_services() {
         registry.assert_lists(&[0, 1, 2], &[0, 1, 2]);
         registry.assert_no_gap(&[1, 2]);
     });
+}
+
+/// The new nodes join before node 0 misses the others, so it always reaches most of its members.
+#[test]
+fn new_nodes_keep_the_services_of_the_minority_that_they_joined() {
+    for (size, side) in [(3, &[0, 3, 4][..]), (2, &[0, 2])] {
+        Scenario::new(size).run(async |cluster| {
+            Registry::start(cluster, size).await;
+            cluster.isolate(side);
+            side[1..].iter().for_each(|new| cluster.start(*new));
+            cluster.wait(2 * OUTAGE).await;
+            let new = side[1];
+            let seen = cluster.with_store(new, async |it| register(it, new)).await;
+            cluster.wait(1).await;
+            assert_eq!(seen.lock().listed, BTreeSet::from([0, new]));
+            cluster.heal();
+            cluster.delay(0, new, Duration::from_millis(20));
+            cluster.wait(10).await;
+            assert!(!seen.lock().lost.contains(&0), "with {size} members");
+        });
+    }
 }
 
 #[test]

@@ -18,6 +18,7 @@ use dd_gossip_types::{NodeId, Time};
 use crate::core::Core;
 use crate::expiry::Expiry;
 use crate::expiry::owned::Owned;
+use crate::quorum::Quorum;
 
 /// Maximum number of keys that are written in one step, which then takes about a millisecond.
 const RENEWAL_BATCH: usize = 256;
@@ -52,9 +53,11 @@ impl Renewal {
     }
 
     /// Returns true if the members that we no longer reach after `loss` may delete our keys.
-    fn is_needed(&self, core: &Core, loss: &Loss) -> bool {
+    fn is_needed(&self, core: &Core, quorum: &Quorum, loss: &Loss) -> bool {
         let is_member = |node: &NodeId| core.peers.get(node).is_some_and(|peer| peer.member);
-        let is_minority = !core.peers.side(self.reached.len() + 1).is_majority();
+        // Count only voters, because the other side may not know of the nodes that joined ours.
+        let side = self.reached.iter().chain([&core.config.node]);
+        let is_minority = !quorum.side_of(core, side).has_voting_majority();
         let mut lost = loss.reached_before.difference(&self.reached);
         let has_lost_deleter =
             lost.any(|lost| is_member(lost) && (is_minority || !self.upgraded.contains(lost)));
@@ -71,7 +74,7 @@ impl Renewal {
 impl Owned {
     /// Schedules a renewal if the members that we reach have changed, and the others may delete our
     /// keys. Suspected members count as lost, so that the renewal comes before their deletes.
-    pub(super) fn schedule_renewal(&mut self, core: &Core, now: Time) {
+    pub(super) fn schedule_renewal(&mut self, core: &Core, quorum: &Quorum, now: Time) {
         let reached: BTreeSet<NodeId> = core
             .peers
             .values()
@@ -89,7 +92,7 @@ impl Owned {
             due: now + ROUTE_SETTLE_TIME.min(core.config.timing.orphaned / 2),
         });
         loss.reached_before.extend(reached_before);
-        let is_needed = renewal.is_needed(core, &loss)
+        let is_needed = renewal.is_needed(core, quorum, &loss)
             && !self.local_values.is_empty()
             && holds!("minority-renews-owned-keys");
         renewal.pending = is_needed.then_some(loss);
