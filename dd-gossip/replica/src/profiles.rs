@@ -43,7 +43,7 @@ impl Replica {
 
     /// Deletes the profiles of nodes that are no longer members.
     ///
-    /// Only the connected member with the lowest name does this, so that it costs one event per
+    /// Only the live member with the lowest name does this, so that it costs one event per
     /// cluster. A member whose profile is deleted because it was not known yet publishes it again.
     ///
     /// # Errors

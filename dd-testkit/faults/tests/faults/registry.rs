@@ -215,6 +215,7 @@ fn new_nodes_keep_the_services_of_the_minority_that_they_joined() {
             cluster.isolate(side);
             side[1..].iter().for_each(|new| cluster.start(*new));
             cluster.wait(2 * OUTAGE).await;
+            assert_eq!(stored(cluster, 1).await, size - 1);
             let new = side[1];
             let seen = cluster.with_store(new, async |it| register(it, new)).await;
             cluster.wait(1).await;
@@ -225,6 +226,19 @@ fn new_nodes_keep_the_services_of_the_minority_that_they_joined() {
             assert!(!seen.lock().lost.contains(&0), "with {size} members");
         });
     }
+}
+
+#[test]
+fn new_nodes_do_not_make_the_majority_write_its_services_again() {
+    Scenario::new(3).run(async |cluster| {
+        let registry = Registry::start(cluster, 3).await;
+        cluster.isolate(&[2]);
+        cluster.start(3);
+        cluster.start(4);
+        cluster.wait(OUTAGE).await;
+        registry.assert_lists(&[0, 1], &[0, 1]);
+        assert_eq!(registry.0[0].lock().renewed, BTreeSet::new());
+    });
 }
 
 #[test]

@@ -57,17 +57,16 @@ impl Renewal {
         let is_member = |node: &NodeId| core.peers.get(node).is_some_and(|peer| peer.member);
         // Count only voters, because the other side may not know of the nodes that joined ours.
         let side = self.reached.iter().chain([&core.config.node]);
-        let is_minority = !quorum.side_of(core, side).has_voting_majority();
+        let voters = side.filter(|node| quorum.has_voted(core, node)).count();
+        let others = core.peers.other_members();
+        let missing = others.filter(|node| !self.reached.contains(node)).count();
+        let is_minority = voters <= missing;
         let mut lost = loss.reached_before.difference(&self.reached);
         let has_lost_deleter =
             lost.any(|lost| is_member(lost) && (is_minority || !self.upgraded.contains(lost)));
         // A node that is alone has no neighbour who could see a gap, so it waits for the first.
         // It renews even after joining a majority, because a missing member may bring deletes.
-        let misses_member = core
-            .peers
-            .other_members()
-            .any(|it| !self.reached.contains(it));
-        (has_lost_deleter || misses_member && loss.was_alone) && !self.reached.is_empty()
+        (has_lost_deleter || missing > 0 && loss.was_alone) && !self.reached.is_empty()
     }
 }
 
