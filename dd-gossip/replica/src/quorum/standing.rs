@@ -69,7 +69,7 @@ impl Quorum {
     }
 
     /// Updates our standing and the ended votes after the member list has changed.
-    pub(crate) fn handle_members(&mut self, core: &mut Core, members: &[Member]) {
+    pub(crate) fn handle_members(&mut self, core: &mut Core, now: Time, members: &[Member]) {
         self.remove_departed_voters(core);
         if core.is_reader() {
             return;
@@ -86,6 +86,7 @@ impl Quorum {
         let hash = (!is_static).then_some(hash);
         self.standings.is_announced = true;
         if std::mem::replace(&mut self.standings.members, hash) != hash {
+            self.voters.changed_at = now;
             for peer in core.peers.values_mut() {
                 if let Some(process) = &mut peer.process {
                     self.repeat_uncounted_query(&peer.node, process);
@@ -132,6 +133,7 @@ impl Quorum {
     pub(crate) fn handle_standing(
         &mut self,
         core: &mut Core,
+        now: Time,
         node: &NodeId,
         standing: Standing,
         wants_reply: bool,
@@ -145,6 +147,9 @@ impl Quorum {
         process.standing.owes_reply |= wants_reply;
         let previous = process.standing.received.replace(standing);
         if previous != Some(standing) {
+            if is_member {
+                self.voters.changed_at = now;
+            }
             self.repeat_uncounted_query(node, process);
         }
         if previous.is_none() && standing.restored.is_some() {

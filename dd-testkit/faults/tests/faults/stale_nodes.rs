@@ -276,3 +276,33 @@ fn limiters_fail_at_once_and_the_status_says_why_if_votes_are_missing() {
         }
     });
 }
+
+#[test]
+fn a_node_that_reaches_all_members_notices_that_they_get_no_votes() {
+    Scenario::new(3).run(async |cluster| {
+        let throttle = "CL.THROTTLE user 99 100 3600";
+        cluster.call(0, "INCR id").await;
+        cluster.settle().await;
+        cluster.cut(1, 2);
+        for node in [1, 2] {
+            cluster.crash(node);
+            cluster.start(node);
+        }
+        cluster.wait(5).await;
+        let start = Instant::now();
+        let reply = cluster.try_call(0, throttle).await;
+        assert!(
+            matches!(&reply, Value::Error(it) if it.contains("no majority")),
+            "{reply:?}"
+        );
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        let no_vote = reported(cluster, 0, ProblemKind::NoVote).await;
+        assert!(no_vote.starts_with("n1 has no vote"), "{no_vote}");
+        assert!(no_vote.contains("can reach each other"), "{no_vote}");
+
+        cluster.heal();
+        cluster.wait(2).await;
+        cluster.call(0, throttle).await;
+        assert_eq!(reported(cluster, 0, ProblemKind::NoVote).await, "");
+    });
+}
