@@ -131,6 +131,28 @@ fn a_partition_that_moves_leaves_the_registry_alone() {
     }
 }
 
+/// Node 1 changes sides, and adopts the reports that nodes 0 and 4 are down. These still hear the
+/// others, so they notice the second partition late, and receive any delete at once.
+#[test]
+fn old_failure_reports_leave_an_owner_time_to_renew() {
+    for millis in (5000..8000).step_by(300) {
+        Scenario::new(5).run(async |cluster| {
+            let registry = Registry::start(cluster, 5).await;
+            cluster.isolate(&[2, 3]);
+            tokio::time::sleep(Duration::from_millis(millis)).await;
+            cluster.heal();
+            cluster.delay(0, 4, Duration::from_millis(20));
+            for to in [1, 2, 3] {
+                cluster.block(0, to);
+                cluster.block(4, to);
+            }
+            cluster.wait(OUTAGE).await;
+            registry.assert_no_gap(&[0, 4]);
+            registry.assert_lists(&[1, 2, 3], &[1, 2, 3]);
+        });
+    }
+}
+
 #[test]
 fn a_staggered_heal_leaves_the_registry_alone() {
     Scenario::new(3).run(async |cluster| {
