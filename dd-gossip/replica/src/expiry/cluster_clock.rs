@@ -129,10 +129,10 @@ impl ClusterClock {
         Some(Time::from_start(Duration::from_millis(since)))
     }
 
-    /// Returns when we stop waiting for other members' clocks and start expiring keys by the local
-    /// clock.
-    pub(crate) fn comparison_deadline(&self) -> Time {
-        self.comparison_deadline
+    /// Returns the cluster time by which keys are hidden, whether or not it is
+    /// [known](Self::is_known).
+    pub(crate) fn estimate(&self, now: Time) -> Option<u64> {
+        Some(self.offset.to_cluster_time(self.wall(now)?))
     }
 
     fn is_compared(&self) -> bool {
@@ -268,10 +268,10 @@ impl ClusterClock {
     }
 
     /// Returns whether we trust the time enough to expire any key. Until then, only keys whose
-    /// deadlines this process wrote can expire.
+    /// deadlines this process wrote can expire. The others are only hidden.
     pub(crate) fn knows_time(&self, now: Time, peers: &Peers) -> bool {
         self.is_known(peers)
-            || now >= self.comparison_deadline() && holds!("isolated-node-trusts-own-clock")
+            || now >= self.comparison_deadline && holds!("isolated-node-trusts-own-clock")
     }
 
     /// Returns whether the cluster clock is reliable enough to delete expired keys.
@@ -287,8 +287,7 @@ impl ClusterClock {
 
     /// Returns the cluster time, in milliseconds since 1970, once it is known.
     pub(crate) fn cluster_time(&self, now: Time, peers: &Peers) -> Option<u64> {
-        let time = self.offset.to_cluster_time(self.wall(now)?);
-        self.is_known(peers).then_some(time)
+        self.estimate(now).filter(|_| self.is_known(peers))
     }
 
     /// Schedules a request for new clock readings from peers whose last reading may have been

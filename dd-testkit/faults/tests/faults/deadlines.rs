@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dd_fault_test::Scenario;
+use dd_fault_test::{Connection, Scenario, Script, Value};
 use tokio::time::Instant;
 
 #[test]
@@ -100,4 +100,64 @@ fn a_key_that_is_written_right_after_a_clock_is_set_back_keeps_its_ttl() {
             assert!((80..=90).contains(&ttl), "n{node}: {ttl}");
         }
     });
+}
+
+/// Writes `token` with a TTL of `seconds`, and restarts `side` behind a partition.
+async fn restart_apart(cluster: &Script, side: &[usize], seconds: u64) {
+    cluster.call(1, &format!("SET token a EX {seconds}")).await;
+    cluster.wait(1).await;
+    for node in side {
+        cluster.stop(*node).await;
+    }
+    cluster.isolate(side);
+    side.iter().for_each(|node| cluster.start(*node));
+}
+
+/// Reads `token` on node 0, as a client that caches it.
+async fn cache_token(cluster: &Script) -> (Connection, Value) {
+    let mut client = cluster.connect_client(0);
+    let mut reply = Value::Null;
+    for command in ["HELLO 3", "CLIENT TRACKING ON", "GET token"] {
+        client.send(command).await.expect("the node runs");
+        reply = client.read().await.expect("the node runs");
+    }
+    (client, reply)
+}
+
+/// Waits until node 0 no longer returns `cached`, and checks that it has told the `client`.
+async fn assert_invalidated(cluster: &Script, mut client: Connection, cached: &Value) {
+    let start = Instant::now();
+    while cluster.call(0, "GET token").await == *cached {
+        assert!(start.elapsed() < Duration::from_secs(10));
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let message = tokio::time::timeout(Duration::from_millis(100), client.read()).await;
+    assert!(matches!(message, Ok(Ok(Value::Push(_)))), "{message:?}");
+}
+
+#[test]
+fn a_node_that_has_compared_no_clocks_reports_the_keys_that_it_hides() {
+    Scenario::new(5).run(async |cluster| {
+        restart_apart(cluster, &[0, 1], 9).await;
+        cluster.until_ready(0).await;
+        let (client, cached) = cache_token(cluster).await;
+        assert_eq!(cached.text(), "a");
+        assert_invalidated(cluster, client, &cached).await;
+    });
+}
+
+#[test]
+fn a_clock_correction_reports_the_keys_that_disappear_or_return() {
+    for (seconds, offset) in [(8, -600), (300, 600)] {
+        Scenario::new(3).run(async |cluster| {
+            restart_apart(cluster, &[0], seconds).await;
+            cluster.set_clock(0, offset);
+            cluster.until_ready(0).await;
+            cluster.wait(15).await;
+            let (client, cached) = cache_token(cluster).await;
+            assert_eq!(cached == Value::Null, offset > 0);
+            cluster.heal();
+            assert_invalidated(cluster, client, &cached).await;
+        });
+    }
 }
