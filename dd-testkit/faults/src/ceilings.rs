@@ -4,10 +4,44 @@
 //! failing any. Each ceiling is about one and a half times the usual share, and more for an excuse
 //! with few samples, so that a new workload or a change in traffic does not reach it.
 
+use crate::SwarmKind;
 use crate::checks::Excuse;
 
-/// Returns the percentage that `excuse` may take of the checks in which it occurs.
-pub(crate) fn ceiling(excuse: Excuse) -> f64 {
+/// Returns the percentage that `excuse` may take of the checks in which it occurs, in classic
+/// seeds or in those of a `swarm`.
+pub(crate) fn ceiling(excuse: Excuse, swarm: Option<SwarmKind>) -> f64 {
+    match swarm {
+        None => classic(excuse),
+        Some(kind) => in_storms(excuse, kind),
+    }
+}
+
+/// Storms leave less time without faults, so some excuses cover more than in classic seeds.
+fn in_storms(excuse: Excuse, kind: SwarmKind) -> f64 {
+    match (excuse, kind) {
+        // Only the check of a node's start has this excuse there.
+        ("the node is cut off from the majority", SwarmKind::Registry) => 90.0,
+        ("the node is cut off from the majority", _) => 55.0,
+        // Gateways need many links, and nodes wait three times as long for a silent member.
+        ("a gateway may be changing", _) => 37.0,
+        ("the links to a majority are too slow or busy", SwarmKind::Regions) => 52.0,
+        ("the node is starting", SwarmKind::Regions) => 38.0,
+        ("the primary may be failing over", SwarmKind::Regions) => 93.0,
+        ("the primary may have been out of reach", SwarmKind::Regions) => 97.0,
+        // A cut lasts for as long as QUIC may stay silent.
+        ("the link is cut", SwarmKind::Quic) => 55.0,
+        ("the read replica's source is down", SwarmKind::Quic) => 50.0,
+        ("the node is starting", _) => 26.0,
+        ("the node is paused", _) => 4.0,
+        ("the rate limiter may have to lease units", _) => 12.0,
+        ("no member could have been the source", _) => 45.0,
+        ("the read replica's source is down", _) => 30.0,
+        ("the other members are not all connected", _) => 78.0,
+        _ => classic(excuse),
+    }
+}
+
+fn classic(excuse: Excuse) -> f64 {
     match excuse {
         "the link is cut" => 42.0,
         "the node is cut off from the majority" => 25.0,
@@ -28,6 +62,7 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         "the role may be failing over" => 25.0,
         "a majority lost its memory" => 10.0,
         "a node with a lease may be out of reach" => 50.0,
+        "the other members are not all connected" => 50.0,
         "only a minority extended a session beside a full cache" => 25.0,
         "a GETDEL got no reply" => 40.0,
         "the reply to a trim was lost" => 50.0,
@@ -42,6 +77,8 @@ pub(crate) fn ceiling(excuse: Excuse) -> f64 {
         "the power failed before a disk had to have it" => 5.0,
         "the node reports that it is syncing" => 8.0,
         "the node could not correct its clock yet" => 6.0,
+        // One gap in a thousand checks would be many times today's rate.
+        "the partition has leaked" => 0.1,
         _ => 3.0,
     }
 }

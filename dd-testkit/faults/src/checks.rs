@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::Report;
 use crate::ceilings::ceiling;
 use crate::nemesis::fault_names;
+use crate::{Report, SwarmKind};
 
 /// The reason why the manual promises nothing in some situation, such as "the node is paused".
 pub(crate) type Excuse = &'static str;
@@ -17,6 +17,8 @@ pub(crate) const PAUSED: Excuse = "the node is paused";
 
 /// Standard errors by which a share in random seeds may exceed its ceiling.
 const STANDARD_ERRORS: f64 = 2.0;
+/// Number of attempts at a check in swarm seeds, of which at least one must not be excused.
+const MIN_SWARM_ATTEMPTS: u64 = 200;
 
 /// Identifies a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +86,8 @@ pub struct Campaign {
     checks: BTreeMap<Check, Tally>,
     /// The checks of each run.
     runs: Vec<BTreeMap<Check, Tally>>,
+    /// The kind of the runs, unless they are classic seeds.
+    pub(crate) swarm: Option<SwarmKind>,
 }
 
 /// The part that an excuse takes of the checks in which it occurs.
@@ -112,9 +116,12 @@ impl Campaign {
         self.counts.get(name).copied().unwrap_or_default()
     }
 
-    /// Returns the checks that were declared, but never reached or always excused.
+    /// Returns the checks that were declared, but never reached or always excused. Swarm seeds need
+    /// not reach a check, because their clients do little.
     pub fn never_ran(&self) -> Vec<String> {
-        let unused = self.checks.iter().filter(|(_, tally)| tally.ran == 0);
+        let min_attempts = self.swarm.map_or(0, |_| MIN_SWARM_ATTEMPTS);
+        let is_unused = |tally: &Tally| tally.ran == 0 && tally.opportunities() >= min_attempts;
+        let unused = self.checks.iter().filter(|(_, tally)| is_unused(tally));
         unused.map(|(check, _)| check.to_string()).collect()
     }
 
@@ -136,13 +143,13 @@ impl Campaign {
 
     fn excuses_above_ceiling(&self, errors: f64) -> Vec<String> {
         self.shares()
-            .filter(|it| it.percent - errors * it.error > ceiling(it.excuse))
+            .filter(|it| it.percent - errors * it.error > ceiling(it.excuse, self.swarm))
             .map(|it| {
                 format!(
                     "{}: {:.1} % > {} %",
                     it.excuse,
                     it.percent,
-                    ceiling(it.excuse)
+                    ceiling(it.excuse, self.swarm)
                 )
             })
             .collect()
@@ -203,7 +210,7 @@ impl fmt::Display for Campaign {
             writeln!(
                 f,
                 "{excuse:<72} {percent:8.2} % ± {error:.2}, at most {} %",
-                ceiling(excuse)
+                ceiling(excuse, self.swarm)
             )?;
         }
         Ok(())

@@ -224,7 +224,7 @@ impl Client {
         if self.rng.chance(20) {
             let is_replicated = self.replicate(event).await?;
             update(&|write| write.is_replicated = is_replicated);
-        } else if self.rng.chance(2) {
+        } else if self.rng.chance(2) && self.world().settings.has_directories() {
             let is_saved = self.save(SAVE_COMMANDS[index % 2]).await?;
             update(&|write| write.is_saved = is_saved);
         }

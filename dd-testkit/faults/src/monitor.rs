@@ -43,6 +43,7 @@ pub(crate) async fn run(world: Rc<World>) {
         }
         for node in world.running_nodes() {
             world.update_health(node);
+            world.record_generation(node);
             world.check_start_time(node, SAMPLE_INTERVAL);
             let event = world.latest_event(node);
             let is_known = |event: &Dot| in_flight.iter().any(|(.., known)| known == event);
@@ -62,6 +63,19 @@ impl World {
         let origin = store.replica_id();
         let seq = store.by_bytes().context().max(origin);
         (seq > 0).then(|| Dot::new(origin, seq))
+    }
+
+    /// Records when `node` rejoins under a new generation, after its peers have declared it down.
+    fn record_generation(&self, node: usize) {
+        let process = self.process(node);
+        let members = process.and_then(|it| Some(it.cluster()?.members()));
+        let mut members = members.iter().flatten();
+        if let Some(own) = members.find(|it| it.node == *self.name(node)) {
+            self.machines[node].generation.update(|(known, since)| {
+                let is_new = known != own.generation;
+                (own.generation, if is_new { self.now() } else { since })
+            });
+        }
     }
 
     pub(crate) fn has_event(&self, node: usize, event: Dot) -> bool {

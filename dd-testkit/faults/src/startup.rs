@@ -10,9 +10,9 @@ use crate::world::World;
 
 /// Time in which a node that has its data becomes ready next to a majority.
 const RESTART_TIME: Duration = Duration::from_secs(2);
-/// The same for a node that first waits 10 s for a silent member. It does that if it is empty, or
-/// has lost contact with the member after the start.
-const START_TIME: Duration = Duration::from_secs(12);
+/// Number of retry intervals for which a node first waits for a silent member. It does that if it is
+/// empty, or has lost contact with the member after the start.
+const MEMBER_WAIT_RETRIES: u32 = 2;
 
 const TOO_LATE: &str = "a node next to a majority is still starting";
 const TOO_EARLY: &str = "a ready node lacks data from before the last convergence";
@@ -38,7 +38,10 @@ impl World {
         };
         let is_restart =
             self.machines[node].has_data.get() && (0..self.machines.len()).all(is_steady);
-        let limit = if is_restart { RESTART_TIME } else { START_TIME };
+        let limit = match is_restart {
+            true => RESTART_TIME,
+            false => RESTART_TIME + MEMBER_WAIT_RETRIES * self.config.timing.retry,
+        };
         if is_ready || age >= limit {
             let since = self.now() - limit.min(age);
             let trouble = process.trouble.get().since(since);

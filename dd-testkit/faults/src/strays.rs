@@ -34,6 +34,8 @@ pub(crate) const CHECKS: &[&str] = &[STUCK];
 pub enum Launch {
     /// With `--nodes`, and all regular members as seeds.
     Member,
+    /// Like `Member`, with `--join-only`.
+    JoinOnly,
     /// With only `--bootstrap`. For sealing, each second counts as a minute.
     Alone,
     /// Like `Alone`, but the day for which sealing waits for other members also takes a second.

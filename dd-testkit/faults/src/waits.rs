@@ -125,7 +125,7 @@ fn fsync(world: &World, request: &Request<'_>) -> Option<Duration> {
     // A commit that has already begun may lack the latest writes.
     SAVE_COMMANDS
         .contains(&request.commands)
-        .then(|| 2 * world.fsync_time)
+        .then(|| 2 * world.settings.fsync_time)
 }
 
 fn lease(world: &World, request: &Request<'_>) -> Option<Duration> {

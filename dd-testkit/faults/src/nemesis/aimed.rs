@@ -103,7 +103,7 @@ impl Nemesis {
             return "at a reply".to_owned();
         }
         self.world.write_sent.notified().await;
-        let flight = TRAVEL_TIME + self.world.fsync_time;
+        let flight = TRAVEL_TIME + self.world.settings.fsync_time;
         let delay = Duration::from_millis(self.rng.range(1, flight.as_millis() as usize) as u64);
         sleep(delay).await;
         format!("{delay:?} into a write")

@@ -31,6 +31,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// When the primary hands over because one of its links is broken.
 const LINK_HANDOVER: Range<Duration> = Duration::from_secs(12)..Duration::from_secs(15);
 
+/// Returns the time in which a silent node leaves the registry of a cluster with that many `members`.
+pub(crate) fn unlisting_time(members: usize) -> Duration {
+    UNLISTING_TIME + late_probe(members)
+}
+
+fn late_probe(members: usize) -> Duration {
+    TIME_PER_FURTHER_MEMBER * members.saturating_sub(3) as u32
+}
+
 /// A fault of one node that leaves a healthy majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastingFault {
@@ -74,8 +83,8 @@ impl LastingFault {
     /// Returns the times in which the node is replaced and leaves the registry, unless it keeps
     /// working.
     fn failover_times(self, members: usize) -> Option<(Duration, Duration)> {
-        let late_probe = TIME_PER_FURTHER_MEMBER * members.saturating_sub(3) as u32;
-        let (takeover, unlisting) = (TAKEOVER_TIME + late_probe, UNLISTING_TIME + late_probe);
+        let takeover = TAKEOVER_TIME + late_probe(members);
+        let unlisting = unlisting_time(members);
         match self {
             Self::Stop => Some((STOP_TIME, STOP_TIME)),
             Self::Crash | Self::Pause | Self::Partition | Self::Mute => Some((takeover, unlisting)),

@@ -236,6 +236,11 @@ impl Workload for Leadership {
         Ok(())
     }
 
+    /// A step only starts the campaign, and looks for a leader.
+    async fn observe(&self, client: &mut Client, session: &mut ()) -> Step {
+        self.step(client, session).await
+    }
+
     async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
         let world = client.world();
         let since = world.now();

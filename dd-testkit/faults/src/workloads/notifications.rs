@@ -112,6 +112,13 @@ impl Workload for Notifications {
             None => session.insert(Subscriber::connect(client).await?),
         };
         self.write(client, subscriber).await?;
+        self.observe(client, session).await
+    }
+
+    async fn observe(&self, client: &mut Client, session: &mut Option<Subscriber>) -> Step {
+        let Some(subscriber) = session else {
+            return Ok(());
+        };
         subscriber.follow().await?;
         // A crashed process does not close its connections, and not every step sends a command.
         if client.world().machines[client.node].killed_at.get() > subscriber.since {

@@ -87,7 +87,7 @@ impl Workload for PubSub {
 
     async fn step(&self, client: &mut Client, session: &mut Session) -> Step {
         self.publish(client, session, 1).await?;
-        let Some(subscription) = &mut session.subscription else {
+        if session.subscription.is_none() {
             let (_, mut connection) = client.connect()?;
             let reply = timeout(READ_TIMEOUT, connection.pipeline("SUBSCRIBE news")).await;
             let is_subscribed = matches!(&reply, Ok(Ok(of)) if matches!(of[0], Value::Array(_)));
@@ -95,7 +95,18 @@ impl Workload for PubSub {
             session.subscribed_at = client.world().now();
             session.checked = self.published.borrow().len();
             return Ok(());
+        }
+        self.observe(client, session).await
+    }
+
+    async fn observe(&self, client: &mut Client, session: &mut Session) -> Step {
+        let Some(subscription) = &mut session.subscription else {
+            return Ok(());
         };
+        // A crashed process does not close its connections.
+        if client.world().machines[client.node].killed_at.get() > session.subscribed_at {
+            return Err(Interrupted::Disconnected);
+        }
         while timeout(READ_TIMEOUT, subscription.readable()).await.is_ok() {
             let message = subscription
                 .read()

@@ -198,6 +198,11 @@ impl Workload for Subscriptions {
         self.compare(client, name).await
     }
 
+    async fn observe(&self, client: &mut Client, (): &mut ()) -> Step {
+        let name = client.rng.below(DOCUMENT_COUNT);
+        self.compare(client, name).await
+    }
+
     async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
         for name in 0..DOCUMENT_COUNT {
             self.compare(client, name).await?;

@@ -112,7 +112,13 @@ impl WebSessions {
             .get(&store.replica_id())
             .copied();
         let may_delay = |other| {
-            let has_missed_one = previous.is_some_and(|at| world.stayed_apart(node, other, at));
+            // A member that we still hear can report that it has caught up through a third node.
+            let is_mute =
+                |from, to, at| (world.network).stayed_mute(world.name(from), world.name(to), at);
+            let has_missed_one = previous.is_some_and(|at| {
+                let is_heard = is_mute(node, other, at) && !is_mute(other, node, at);
+                world.stayed_apart(node, other, at) && !is_heard
+            });
             let is_unused_spare =
                 other >= world.size && world.stayed_apart(node, other, Duration::ZERO);
             world

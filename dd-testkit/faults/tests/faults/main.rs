@@ -31,6 +31,7 @@ mod rolling_restart;
 mod saturated_link;
 mod shared_memory;
 mod stale_nodes;
+mod swarm;
 mod web;
 
 use std::thread;
@@ -39,8 +40,9 @@ use dd_fault_test::{Campaign, Report, run, run_workload, workload_names};
 use parking_lot::Mutex;
 
 /// The workloads whose default seeds run twice, to check that a seed replays identically. The
-/// first and the last have the recommended setup, with concurrent clients on the primary port.
-const REPLAYED: [&str; 4] = ["sessions", "pub/sub", "throttle", "presence"];
+/// first has the recommended setup, with concurrent clients on the primary port. A swarm seed
+/// replays "presence".
+const REPLAYED: [&str; 3] = ["sessions", "pub/sub", "throttle"];
 
 /// The seeds that run by default besides the first of each workload.
 const EXTRA_SEEDS: [(u64, &str); 9] = [

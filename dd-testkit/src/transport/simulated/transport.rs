@@ -176,6 +176,10 @@ impl Transport for SlowTransport {
         }
     }
 
+    fn forget_seeds(&mut self) {
+        self.seeds.clear();
+    }
+
     fn forget(&mut self, node: &NodeId) {
         self.inner.forget(node);
         self.dialled.remove(node);

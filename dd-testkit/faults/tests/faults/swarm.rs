@@ -1,0 +1,53 @@
+//! A few swarm seeds. `cargo xtask faults --swarm` runs many.
+
+use std::collections::BTreeSet;
+
+use dd_fault_test::{Report, Swarm, SwarmKind};
+
+/// Cheap seeds that cover the deployments between them. Those over QUIC don't replay exactly.
+const SEEDS: [(SwarmKind, u64); 5] = [
+    (SwarmKind::Mixed, 4),
+    (SwarmKind::Mixed, 11),
+    (SwarmKind::Mixed, 18),
+    (SwarmKind::Registry, 8),
+    (SwarmKind::Regions, 9),
+];
+
+fn pass(swarm: &Swarm, seed: u64) -> Report {
+    let outcome = swarm.run(seed);
+    outcome.unwrap_or_else(|report| panic!("{report}"))
+}
+
+#[test]
+fn seeds_pass_in_every_deployment() {
+    let mut campaign = Swarm::new(SwarmKind::Mixed).campaign();
+    for (kind, seed) in SEEDS {
+        campaign.add(&pass(&Swarm::new(kind), seed));
+    }
+    for name in [
+        "deployment Volumes",
+        "deployment StaticList",
+        "deployment Diskless",
+        "deployment Disposable",
+        "runs with 2 nodes",
+        "fault Storm CutReader",
+        "fault Storm RestartReader",
+        "fault Staggered heal",
+    ] {
+        assert!(campaign.count(name) > 0, "add a seed with this: {name}");
+    }
+}
+
+#[test]
+fn a_seed_replays_and_can_skip_a_step() {
+    let mut swarm = Swarm::new(SwarmKind::Registry);
+    let whole = pass(&swarm, 0);
+    assert_eq!(pass(&swarm, 0), whole);
+
+    let steps = whole.steps();
+    let (last, rest) = steps.split_last().expect("the seed has steps");
+    swarm.skipped = BTreeSet::from([*last]);
+    let shorter = pass(&swarm, 0);
+    assert_eq!(shorter.steps(), rest);
+    assert_ne!(shorter.trace, whole.trace);
+}
