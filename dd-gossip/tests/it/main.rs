@@ -54,6 +54,7 @@ mod sick_members;
 mod situations;
 mod slices;
 mod snapshot_memory;
+mod sources;
 mod standing;
 mod strays;
 mod strings;

@@ -15,6 +15,7 @@ mod lasting_faults;
 mod leadership;
 mod memory;
 mod mode_changes;
+mod new_nodes;
 mod operators;
 mod past_seeds;
 mod pods;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dd_gossip::MemberState;
 
-use super::{Diagnosis, ProblemKind, format_duration};
+use super::{Diagnosis, ProblemKind, format_duration, listed};
 use crate::Agreement;
 
 /// Minimum replication lag at which a node is reported as lagging. Backpressure keeps the lag far
@@ -56,6 +56,15 @@ impl Diagnosis<'_> {
                 After a restart of all nodes there is no member, so they must form the cluster \
                 again: start each with `Swim::of_nodes` and seeds";
             self.report(ProblemKind::NotJoined, text, remedy);
+        } else if !status.replica.lost_sources.is_empty() {
+            let text = format!(
+                "this node started empty, and can't reach the members that may have the data: {}",
+                listed(&status.replica.lost_sources)
+            );
+            let remedy = "Start one of them, or fix the network. If they are gone for good, give \
+                up their data: remove them with `dd-node remove` (`Cluster::remove` in Rust), or \
+                restart this node if its member list is static";
+            self.report(ProblemKind::CatchingUp, text, remedy);
         } else if !status.replica.caught_up {
             let text = "this node has not caught up with the others yet".to_owned();
             self.report(ProblemKind::CatchingUp, text, "Wait: no action is needed");

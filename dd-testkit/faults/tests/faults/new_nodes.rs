@@ -1,0 +1,121 @@
+//! Empty nodes wait for the data if it may exist, and start if it can't.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dd_fault_test::{Deployment, Scenario, Script, Value};
+use dd_store::ProblemKind;
+use tokio::time::sleep;
+
+const NEW: [usize; 2] = [3, 4];
+/// Longer than an empty node waits for a silent member, in seconds.
+const MEMBER_WAIT: u64 = 12;
+
+/// Lets two nodes join three over slow links, and cuts them off together `millis` after they have
+/// joined.
+async fn join_and_split(cluster: &Script, millis: u64) {
+    for new in NEW {
+        (0..3).for_each(|old| cluster.delay(old, new, Duration::from_millis(20)));
+        cluster.start_joining(new);
+    }
+    while !NEW.iter().all(|new| cluster.has_joined(*new)) {
+        sleep(Duration::from_millis(1)).await;
+    }
+    sleep(Duration::from_millis(millis)).await;
+    cluster.isolate(&NEW);
+    cluster.wait(2 * MEMBER_WAIT).await;
+}
+
+#[test]
+fn new_nodes_that_are_cut_off_together_do_not_serve_an_empty_store() {
+    let mut outcomes = BTreeSet::new();
+    for millis in [0, 30, 60, 90, 120, 500] {
+        Scenario::new(3).run(async |cluster| {
+            cluster.call(0, "SET price 7").await;
+            cluster.settle().await;
+            join_and_split(cluster, millis).await;
+            outcomes.extend(NEW.map(|new| cluster.is_ready(new)));
+            for new in NEW.into_iter().filter(|new| cluster.is_ready(*new)) {
+                assert_ne!(cluster.call(new, "GET price").await, Value::Null);
+            }
+        });
+    }
+    assert_eq!(
+        outcomes.len(),
+        2,
+        "the cuts must come before and after the load"
+    );
+}
+
+#[test]
+fn new_nodes_name_their_lost_sources_and_start_once_those_are_removed() {
+    Scenario::new(3).run(async |cluster| {
+        join_and_split(cluster, 0).await;
+        let problems = cluster.problems(3);
+        let problem = problems
+            .iter()
+            .find(|it| it.kind == ProblemKind::CatchingUp);
+        let problem = problem.expect("the node is catching up");
+        assert!(problem.text.ends_with("data: n0, n1, n2"), "{problem}");
+        assert!(problem.remedy.contains("dd-node remove"), "{problem}");
+
+        cluster.give_up_data();
+        (0..3).for_each(|old| cluster.remove(3, old));
+        cluster.wait(1).await;
+        assert_eq!(NEW.map(|new| cluster.is_ready(new)), [true; 2]);
+    });
+}
+
+#[test]
+fn an_empty_store_scales_up() {
+    Scenario::new(3).run(async |cluster| {
+        NEW.into_iter().for_each(|new| cluster.start_joining(new));
+        cluster.wait(1).await;
+        assert_eq!(NEW.map(|new| cluster.is_ready(new)), [true; 2]);
+    });
+}
+
+#[test]
+fn a_majority_starts_although_its_founder_dies_at_once() {
+    for millis in 0..4 {
+        Scenario::new(3).run_unstarted(async |cluster| {
+            (0..3).for_each(|node| cluster.start(node));
+            while !cluster.has_joined(1) {
+                sleep(Duration::from_millis(1)).await;
+            }
+            sleep(Duration::from_millis(millis)).await;
+            cluster.crash(0);
+            cluster.wait(2 * MEMBER_WAIT).await;
+            assert!(cluster.is_ready(1) && cluster.is_ready(2), "{millis} ms");
+        });
+    }
+}
+
+/// The last old process lives long enough to pass on the member list.
+#[test]
+fn diskless_nodes_restart_together() {
+    for millis in [0, 3, 5, 7] {
+        Scenario::new(5).without_directories().run(async |cluster| {
+            cluster.give_up_data();
+            (0..4).for_each(|node| cluster.wipe(node));
+            (0..2).for_each(|node| cluster.start(node));
+            sleep(Duration::from_millis(millis)).await;
+            cluster.wipe(4);
+            (2..5).for_each(|node| cluster.start(node));
+            cluster.wait(MEMBER_WAIT).await;
+            assert!((0..5).all(|node| cluster.is_ready(node)), "{millis} ms");
+        });
+    }
+}
+
+#[test]
+fn two_of_a_static_five_start_although_a_third_has_crashed() {
+    let scenario = Scenario::new(5).deployment(Deployment::StaticList);
+    scenario.run_unstarted(async |cluster| {
+        (0..3).for_each(|node| cluster.start(node));
+        cluster.wait(2).await;
+        cluster.crash(2);
+        cluster.wait(2 * MEMBER_WAIT).await;
+        assert!(cluster.is_ready(0) && cluster.is_ready(1));
+    });
+}
