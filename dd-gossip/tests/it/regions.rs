@@ -1,6 +1,7 @@
 //! Regions: each change is sent between two regions once and then spreads within the receiving
 //! region.
 
+use std::iter::from_fn;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -201,6 +202,65 @@ fn gateway_push_waits_for_dependencies_from_other_nodes() {
     net.release(asker, reader);
     net.run_millis(5);
     assert_eq!(has(&net, reader), [true, true]);
+}
+
+/// A gateway only names the first write of `x`, because it has just given up `x` as its source. Its
+/// next push carries the second write. That must not count as delivering both.
+#[test]
+fn a_forwarded_write_does_not_cover_one_that_was_only_named() {
+    // We need two members of one region that are the gateways for different regions.
+    let east = ["a", "b", "c", "d", "e", "f"];
+    let with_two_gateways = |(reader, gateway): (&'static str, &'static str)| {
+        let names = [reader, gateway, "g", "x"];
+        let net = in_regions(&names, Timing::default());
+        let regions = net[reader].regions(net.now).into_iter();
+        let expected = [reader, gateway].map(|it| Some(node(it)));
+        regions
+            .map(|it| it.gateway)
+            .eq(expected)
+            .then_some((net, names))
+    };
+    let mut candidates = pairs(&east, &east).into_iter().filter(|(a, b)| a != b);
+    let (mut net, names) = candidates.find_map(with_two_gateways).unwrap();
+    let [reader, gateway, ..] = names;
+    let set_state_of_x = |net: &mut Net, state| {
+        let member = |name: &str| {
+            let state = if name == "x" { state } else { MemberState::Up };
+            Member::new(node(name), String::new(), 1, state).in_region(region(name).parse().ok())
+        };
+        let now = net.now;
+        net[gateway].set_members(now, &names.map(member));
+        net.run_millis(60);
+    };
+    for from in names.into_iter().filter(|it| *it != reader) {
+        net.pause_link(from, reader);
+    }
+    let take_frames = |net: &mut Net, from, to| Vec::from_iter(from_fn(|| net.poll(from, to)));
+    net.pause_link("x", gateway);
+    insert(&mut net, "x", "first", "x");
+    net.run_millis(5);
+    let first = take_frames(&mut net, "x", gateway);
+    set_state_of_x(&mut net, MemberState::Suspect);
+    first.iter().for_each(|it| net.deliver("x", gateway, it));
+    net.release("x", gateway);
+    insert(&mut net, gateway, "names the first", "x");
+    net.run_millis(5);
+    let in_flight = take_frames(&mut net, gateway, reader);
+    set_state_of_x(&mut net, MemberState::Up);
+    insert(&mut net, "x", "second", "x");
+    net.run_millis(5);
+    // Buffered pushes are applied together if at least two nodes have sent some.
+    insert(&mut net, "g", "follows the second", "x");
+    net.run_millis(5);
+    for frame in &in_flight {
+        net.deliver(gateway, reader, frame);
+    }
+    for from in [gateway, "g"] {
+        net.release(from, reader);
+    }
+    net.run_millis(5_000);
+    assert!(!net[reader].view::<OrSet<String>>(b"first").is_empty());
+    assert!(!net[reader].is_damaged());
 }
 
 #[test]
