@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdt_core::{OrSet, PnCounter};
-use dd_gossip::{Config, Damage, Event, Member, MemberState, Timing};
+use dd_gossip::{Config, Damage, Event, Member, MemberState, Replica, Timing};
 
 use crate::support::count;
 use crate::support::insert;
 use crate::support::net::Net;
-use crate::support::{config, craft, node};
+use crate::support::{config, craft, node, restarted};
 
 /// Returns a node's region, based on the first letter of its name.
 fn region(name: &str) -> &'static str {
@@ -133,6 +133,29 @@ fn another_member_replaces_a_gateway_or_its_source() {
             net.assert_equal();
         }
     }
+}
+
+#[test]
+fn a_restarted_gateway_takes_over_as_soon_as_it_has_caught_up() {
+    let mut net = two_regions();
+    let (source, gateway) = gateways(&mut net)[0];
+    net.put(Replica::new(restarted(gateway, 2, &ALL), net.now));
+    set_members(&mut net, &ALL);
+    // One member answers after the gateway has first looked for a source.
+    for other in ALL.into_iter().filter(|it| *it != gateway) {
+        net.connect(gateway, other);
+    }
+    while net[gateway].connected_members() < ALL.len() - 1 {
+        net.deliver_one().expect("the handshakes go on");
+    }
+    net.pause_link(source, gateway);
+    net.run_millis(60);
+    assert!(!net[gateway].is_caught_up());
+    net.release(source, gateway);
+    net.run_millis(60);
+    insert(&mut net, source, "key", "x");
+    net.run_millis(5);
+    net.assert_equal();
 }
 
 #[test]
