@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use crdt_core::{OrSet, PnCounter};
 use dd_gossip::{Config, Damage, Event, Member, MemberState, Replica, Timing};
+use dd_gossip_sync::wire::frame::{Body, Frame};
 
 use crate::support::count;
 use crate::support::insert;
@@ -156,6 +157,52 @@ fn a_restarted_gateway_takes_over_as_soon_as_it_has_caught_up() {
     insert(&mut net, source, "key", "x");
     net.run_millis(5);
     net.assert_equal();
+}
+
+#[test]
+fn a_gateway_asks_its_source_as_soon_as_another_sync_has_ended() {
+    let mut net = in_regions(&["a", "b", "x"], Timing::default());
+    assert_eq!(net["a"].regions(net.now)[0].gateway, Some(node("b")));
+    let long_links = pairs(&["a", "b"], &["x"]);
+    cut(&mut net, &long_links);
+    net.disconnect("a", "b");
+    insert(&mut net, "a", "key", "near");
+    insert(&mut net, "x", "key", "far");
+    net.run_millis(1_000);
+
+    // The gateway has asked its neighbour for a sync when it hears from its source.
+    net.connect("a", "b");
+    net.pause_link("a", "b");
+    let first_data = loop {
+        net.settle();
+        match net.poll("a", "b").expect("a sync follows") {
+            frame if craft::kind(&frame) == craft::DATA => break frame,
+            frame => net.deliver("a", "b", &frame),
+        }
+    };
+    let since = net.sent.len();
+    heal(&mut net, &long_links);
+    net.run_millis(60);
+
+    // A routine comparison comes in between.
+    let last = net.frames(since, "x", "b").pop().unwrap();
+    let Ok(Frame::Bound { bind, .. }) = Frame::decode(&last) else {
+        panic!("the handshake is over");
+    };
+    let body = Body::Digest {
+        hash: 1,
+        fingerprint: 1,
+        wall: 0,
+    };
+    net.deliver("x", "b", &Frame::Bound { bind, body }.encode());
+
+    net.deliver("a", "b", &first_data);
+    net.release("a", "b");
+    net.run_millis(5);
+    net.pause_link("a", "b");
+    insert(&mut net, "x", "new", "far");
+    net.run_millis(5);
+    assert!(!net["b"].view::<OrSet<String>>(b"new").is_empty());
 }
 
 #[test]
