@@ -206,6 +206,21 @@ fn a_gateway_asks_its_source_as_soon_as_another_sync_has_ended() {
 }
 
 #[test]
+fn votes_are_earned_as_soon_as_the_last_links_between_regions_work() {
+    let mut net = Net::of(&ALL);
+    set_members(&mut net, &ALL);
+    let late = [("a", "x"), ("b", "y"), ("c", "z")];
+    let mut links = pairs(&ALL, &ALL);
+    links.retain(|link| link.0 < link.1 && !late.contains(link));
+    heal(&mut net, &links);
+    net.run_millis(11_000);
+    assert!(net.replicas().all(|it| it.is_caught_up() && !it.votes()));
+    heal(&mut net, &late);
+    net.run_millis(5);
+    assert!(net.replicas().all(Replica::votes));
+}
+
+#[test]
 fn gateway_that_is_ahead_of_its_new_source_gets_pushes() {
     // In the second cluster, "a" is the gateway for two regions, and asks one source at a time.
     for names in [&ALL[..], &["a", "g", "h", "i", "x", "y", "z"]] {
