@@ -60,3 +60,14 @@ fn a_handover_for_a_broken_link_may_interrupt_any_client() {
     };
     assert!((1..30).any(interrupts_a_call));
 }
+
+/// Seed 6 over QUIC. The application has given the seeds to the transport, not to the cluster.
+#[test]
+fn a_read_replica_with_its_own_transport_returns_after_losing_all_members() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.start_workload("read replica");
+        cluster.wait(5).await;
+        (0..3).for_each(|node| cluster.cut_reader(node));
+        cluster.wait(20).await;
+    });
+}
