@@ -160,6 +160,19 @@ fn a_restarted_gateway_takes_over_as_soon_as_it_has_caught_up() {
 }
 
 #[test]
+fn a_gateway_does_not_wait_for_a_source_that_has_just_reconnected() {
+    let mut net = in_regions(&["a", "x"], Timing::default());
+    for element in ["first", "second"] {
+        net.disconnect("a", "x");
+        net.connect("a", "x");
+        net.run_millis(200);
+        insert(&mut net, "x", "key", element);
+        net.run_millis(5);
+        net.assert_equal();
+    }
+}
+
+#[test]
 fn a_gateway_asks_its_source_as_soon_as_another_sync_has_ended() {
     let mut net = in_regions(&["a", "b", "x"], Timing::default());
     assert_eq!(net["a"].regions(net.now)[0].gateway, Some(node("b")));
