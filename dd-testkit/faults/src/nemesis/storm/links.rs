@@ -98,8 +98,8 @@ impl Nemesis {
                 Vec::from_iter(nodes.filter(|node| storm.side.contains(node) != moves(node)))
             }
             JoinMinority | JoinAndSplit => {
-                let is_free = spares.clone().all(|spare| world.process(spare).is_none());
-                let can_join = is_free && world.settings.deployment != Deployment::StaticList;
+                let is_static = world.settings.deployment == Deployment::StaticList;
+                let can_join = !self.has_spares() && !is_static && self.wiped.is_none();
                 order.truncate(if step == JoinMinority {
                     world.size / 2
                 } else {

@@ -66,7 +66,7 @@ impl Nemesis {
             ProcessStep::Revive => return Some(vec![*halted.first()?]),
             ProcessStep::Pause => running.truncate(1),
             // Little is promised once a second node has lost its data.
-            _ if !keeps_data && self.wiped.is_some() => return None,
+            _ if !keeps_data && (self.wiped.is_some() || self.has_spares()) => return None,
             ProcessStep::PowerLoss if keeps_data => {
                 let is_total = storm.side.is_empty() || self.rng.chance(50);
                 running.retain(|node| is_total || storm.side.contains(node));
@@ -105,6 +105,13 @@ impl Nemesis {
         }
     }
 
+    /// Returns true if new nodes have joined. No member may lose its data in the same storm, because
+    /// it could bootstrap a second cluster with them, as `docs/limits.md` warns.
+    pub(super) fn has_spares(&self) -> bool {
+        let world = &self.world;
+        (world.size..world.machines.len()).any(|spare| world.process(spare).is_some())
+    }
+
     pub(super) fn revive_all(&self, storm: &mut Storm) {
         (0..self.world.size).for_each(|node| self.revive(storm, node));
     }
@@ -116,7 +123,9 @@ impl Nemesis {
             ProcessFault::Pause => true,
             _ if !deployment.keeps_data() => false,
             // These assume that every node has had the time to commit since it last crashed.
-            ProcessFault::Wipe | ProcessFault::WipeAndChangeSides => storm.crashes.is_empty(),
+            ProcessFault::Wipe | ProcessFault::WipeAndChangeSides => {
+                storm.crashes.is_empty() && !self.has_spares()
+            }
             // A majority of two is the whole cluster, whose last member may leave with the data.
             ProcessFault::LeaveTogether if self.world.size == 2 => false,
             ProcessFault::LeaveAndRejoin
