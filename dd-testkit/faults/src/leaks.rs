@@ -57,6 +57,14 @@ impl World {
     pub(crate) fn has_leaked(&self, node: usize) -> bool {
         let (cuts, own, now) = (self.network.cuts(), self.name(node), self.now());
         let nodes = Vec::from_iter(self.running_nodes().into_iter().map(|it| self.name(it)));
+        // A new node forwards nothing before it has started.
+        let nodes_at = |time| {
+            let has_started = |node: &usize| {
+                *node < self.size || self.process(*node).is_some_and(|it| it.started_at <= time)
+            };
+            let started = self.running_nodes().into_iter().filter(has_started);
+            Vec::from_iter(started.map(|it| self.name(it)))
+        };
         nodes.iter().any(|other| {
             let own_cuts = || cuts.of(other, own).iter().chain(cuts.of(own, other));
             let has_flapped = |cut: &Range<Duration>| {
@@ -66,6 +74,7 @@ impl World {
             let had_path = |cut: &Range<Duration>| {
                 let times = cuts.changes(&(cut.start..cut.end.min(now))).into_iter();
                 let paths = times.map(|time| {
+                    let nodes = nodes_at(time);
                     [(own, *other), (*other, own)].map(|(a, b)| cuts.has_path(&nodes, a, b, time))
                 });
                 let mut apart = paths.skip_while(|paths| *paths == [true; 2]);
