@@ -48,9 +48,6 @@ struct Beat {
     /// For how long the member has been up since. This is counted in reviews, so that a pause of
     /// our own process does not add to it.
     silence: Duration,
-    /// For how long a static member list has only reached the member through others. This is no
-    /// part of `silence`, because their connections to a crashed member can outlast ours by seconds.
-    indirect: Duration,
 }
 
 impl Beats {
@@ -73,7 +70,6 @@ impl Beats {
             byte,
             generation: generation_of(store, node)?,
             silence: Duration::ZERO,
-            indirect: Duration::ZERO,
         };
         self.latest.lock().insert(node.clone(), beat);
         Ok(())
@@ -102,7 +98,7 @@ impl Beats {
 
     /// Forgets the processes that have ended, and counts the silence of the others. Call this once
     /// per [`POLL_INTERVAL`].
-    pub(crate) fn review(&self, store: &Store, members: &[Member]) {
+    pub(crate) fn review(&self, members: &[Member]) {
         self.links.lock().retain(|_, link| !link.is_closed());
         self.latest.lock().retain(|node, beat| {
             let Some(member) = members.iter().find(|member| member.node == *node) else {
@@ -117,10 +113,6 @@ impl Beats {
             if member.state == MemberState::Up {
                 beat.silence += POLL_INTERVAL;
             }
-            beat.indirect = match store.is_reachable_indirectly(node) {
-                true => beat.indirect + POLL_INTERVAL,
-                false => Duration::ZERO,
-            };
             member.generation == beat.generation || !holds!("beats-end-with-their-process")
         });
     }
@@ -139,12 +131,11 @@ impl Beats {
             .any(|beat| beat.byte == SERVING && beat.at > time)
     }
 
-    /// Returns a member that has been up, or reachable through others, for `time` since its last
-    /// beat, and was not stopping.
+    /// Returns a member that has been up for `time` since its last beat, and was not stopping.
     pub(crate) fn behind_broken_link(&self, time: Duration) -> Option<NodeId> {
         let latest = self.latest.lock();
         let mut serving = latest.iter().filter(|(_, beat)| beat.byte != STOPPING);
-        let (node, _) = serving.find(|(_, beat)| beat.silence.max(beat.indirect) >= time)?;
+        let (node, _) = serving.find(|(_, beat)| beat.silence >= time)?;
         Some(node.clone())
     }
 }

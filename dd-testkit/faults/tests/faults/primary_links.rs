@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use dd_fault_test::{Connection, Deployment, Scenario, Script, Value};
+use dd_fault_test::{Connection, Scenario, Script, Value};
 use dd_store::{ProblemKind, Store};
 use tokio::time::{sleep, timeout};
 
@@ -185,23 +185,6 @@ fn one_election_moves_the_primary_away_from_a_broken_link() {
             for node in 0..size {
                 assert_eq!(cluster.primary_of(node), Some((successor, 2)));
                 assert_eq!(ask(cluster, node, "INCR id").await.item(), node as u64 + 2);
-            }
-        });
-    }
-}
-
-/// Each end of the link considers the other down.
-#[test]
-fn one_election_moves_the_primary_away_from_a_broken_link_of_a_static_list() {
-    for (size, far, successor) in [(3, 1, 2), (3, 2, 1), (5, 1, 2), (5, 4, 1)] {
-        let scenario = Scenario::new(size).deployment(Deployment::StaticList);
-        with_primary(scenario, async |cluster| {
-            assert_eq!(ask(cluster, far, "INCR id").await.item(), 1);
-            cluster.cut(0, far);
-            for seconds in [28, 30] {
-                cluster.wait(seconds).await;
-                let primaries = Vec::from_iter((0..size).map(|node| cluster.primary_of(node)));
-                assert_eq!(primaries, vec![Some((successor, 2)); size]);
             }
         });
     }
