@@ -118,6 +118,25 @@ impl World {
         }
     }
 
+    /// Gives a new seal time to reach the other regions. It is no event, so nothing pushes it.
+    pub(crate) async fn await_equal_seals(&self) {
+        let hash = |node| {
+            Some(
+                self.process(node)?
+                    .store()?
+                    .status()
+                    .ok()?
+                    .replica
+                    .context_hash,
+            )
+        };
+        let differ = || BTreeSet::from_iter(self.running_nodes().into_iter().map(hash)).len() > 1;
+        let end = self.now() + self.config.timing.exchange_idle;
+        while self.settings.regions > 0 && self.now() < end && differ() {
+            sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+
     /// Checks that all running nodes are idle and hold the same data.
     pub(crate) fn compare_replicas(&self) {
         let mut states = BTreeSet::new();
