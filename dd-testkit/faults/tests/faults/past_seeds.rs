@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use dd_fault_test::Scenario;
+use dd_fault_test::{Deployment, Scenario};
 use tokio::time::sleep;
 
 use crate::primary::with_primary;
@@ -69,5 +69,26 @@ fn a_read_replica_with_its_own_transport_returns_after_losing_all_members() {
         cluster.wait(5).await;
         (0..3).for_each(|node| cluster.cut_reader(node));
         cluster.wait(20).await;
+    });
+}
+
+/// Swarm seed 901042. Node 0 considers node 2 down, but node 1 has passed the key on to it.
+#[test]
+fn a_member_behind_a_broken_link_can_extend_a_new_key() {
+    let scenario = Scenario::new(3).deployment(Deployment::StaticList);
+    scenario.run(async |cluster| {
+        cluster.cut(0, 2);
+        cluster.wait(12).await;
+        // Node 0 deletes this one, and so records what node 2 may have.
+        cluster.call(0, "SET early value EX 1").await;
+        cluster.wait(8).await;
+        cluster.call(0, "SET session value EX 20").await;
+        cluster.wait(3).await;
+        cluster.cut(1, 2);
+        assert_eq!(cluster.call(2, "EXPIRE session 9000").await.item(), 1);
+        cluster.wait(60).await;
+        cluster.heal();
+        cluster.settle().await;
+        assert_eq!(cluster.call(0, "EXISTS session").await.item(), 1);
     });
 }
