@@ -51,3 +51,15 @@ fn a_seed_replays_and_can_skip_a_step() {
     assert_eq!(shorter.steps(), rest);
     assert_ne!(shorter.trace, whole.trace);
 }
+
+/// In this seed, the halves of a static list only meet at one node, and the work of the leader
+/// fails on all nodes but one.
+#[test]
+fn the_only_healthy_candidate_gets_its_turn_across_a_bridge() {
+    let mut swarm = Swarm::new(SwarmKind::Mixed);
+    swarm.skipped = BTreeSet::from([0, 1, 7, 9, 10, 14, 15]);
+    let log = pass(&swarm, 1_000_247).log.concat();
+    for part in ["StaticList", "leadership", "Bridge"] {
+        assert!(log.contains(part), "the seed has changed: {log}");
+    }
+}

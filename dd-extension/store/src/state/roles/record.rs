@@ -171,7 +171,12 @@ impl RoleRecord {
             .is_none()
             .then(|| self.leaderless_since.unwrap_or(now));
 
-        let live = members.iter().filter(|it| is_vacant && it.state.is_alive());
+        let is_live = |it: &&Member| {
+            it.state.is_alive()
+                || store.roles.reachable_indirectly.lock().contains(&it.node)
+                    && crdt_core::holds!("turns-include-relayed-members")
+        };
+        let live = members.iter().filter(|it| is_vacant && is_live(it));
         let next = Some(RoleView {
             term: view.term,
             leader,
