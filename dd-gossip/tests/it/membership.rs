@@ -511,9 +511,26 @@ fn mutually_down_nodes_recover_over_existing_connections() {
             assert_eq!(down.count(), count - 1, "at {at}");
         }
         members.loss = 0;
-        members.pass(12 * SECOND);
+        members.pass(2 * SECOND);
         for at in 0..count {
             assert_eq!(states(&members, at), vec![MemberState::Up; count]);
+        }
+    }
+}
+
+/// Like that outage, but no node is alone, so the failure detectors of both sides keep running.
+#[test]
+fn both_sides_of_a_partition_recover_promptly_over_existing_connections() {
+    for seed in 0..10 {
+        let mut members = cluster(5, 0, seed);
+        let across = (0..2).flat_map(|a| (2..5).flat_map(move |b| [(a, b), (b, a)]));
+        members.silent = across.collect();
+        members.pass(12 * SECOND);
+        assert_eq!(states(&members, 0)[2..], [MemberState::Down; 3]);
+        members.silent.clear();
+        members.pass(2 * SECOND);
+        for at in 0..5 {
+            assert_eq!(states(&members, at), [MemberState::Up; 5], "seed {seed}");
         }
     }
 }

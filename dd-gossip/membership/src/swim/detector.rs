@@ -21,8 +21,8 @@ pub(super) struct Detector {
     /// foca's timers, by deadline and then in the order in which they were set.
     pub(super) timers: BTreeMap<(Time, u64), Timer<SwimId>>,
     next_timer: u64,
-    /// When to next announce ourselves to members that are connected but marked down. We do this
-    /// ourselves because foca stops announcing once it has no live members.
+    /// When to next announce ourselves to members that are connected but marked down. foca only
+    /// does this every 30 probes, and not at all once it has no live members.
     pub(super) next_announcement: Option<Time>,
 }
 
@@ -73,16 +73,15 @@ impl Swim {
             self.update_local_entry(now);
         }
         self.refresh_states(now);
-        // A node without live peers announces itself. Otherwise, two nodes that have declared each
-        // other down would never talk again.
-        let is_isolated = holds!("isolated-node-announces-itself")
+        // Nodes that have declared each other down send each other no probes, and would not notice
+        // the end of a partition that their connection has survived.
+        let should_announce = holds!("down-members-get-announcements")
             && !self.left
-            && self.detector.foca.num_members() == 0;
-        let should_announce = is_isolated && self.connected_and_down().next().is_some();
+            && self.connected_and_down().next().is_some();
         self.detector.next_announcement = should_announce.then(|| {
             self.detector
                 .next_announcement
-                .unwrap_or(now + self.timing.suspect)
+                .unwrap_or(now + self.timing.probe)
         });
     }
 
