@@ -1,5 +1,7 @@
 //! Processes and member lists that are stale, and must not count in quorums.
 
+use std::time::Duration;
+
 use crdt_core::PnCounter;
 use dd_gossip::{Config, Consistency, Member, MemberState, Replica, Vote};
 
@@ -220,6 +222,18 @@ fn static_lists_may_differ() {
     tell(&mut net, &THREE, &FIVE.map(listed));
     tell(&mut net, &["a"], &THREE.map(listed));
     assert_eq!(quorums(&mut net, "a"), (true, true));
+}
+
+#[test]
+fn a_member_that_was_up_a_moment_ago_is_expected_to_answer() {
+    let mut net = cluster(&["a", "b"]);
+    let second = Duration::from_secs(1);
+    let reported_at = net.now + 2 * second;
+    let mut list = members(&["a", "b"], &[]);
+    list[1].state = MemberState::Down;
+    net["a"].set_members(reported_at, &list);
+    assert!(net["a"].can_reach_quorum(reported_at + second / 2));
+    assert!(!net["a"].can_reach_quorum(reported_at + second));
 }
 
 #[test]
