@@ -3,8 +3,8 @@
 //!
 //! The other side can then delete the values with which that node has renewed its owned keys, or its
 //! deletes arrive before the renewal. A partition leaks if it is one-way, if it heals for a moment, if
-//! its links return one by one, or if the node changes sides. One that cuts both directions, stays
-//! in place and heals at once does not.
+//! its links return one by one, or if the node or a paused neighbour changes sides. One that cuts
+//! both directions, stays in place and heals at once does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -88,9 +88,23 @@ impl World {
                     .map(|it| it.end);
                 self.settings.is_swarm && ends.any(|end| cut.start < end && end < cut.end)
             };
+            // The node had lost that neighbour already, and so does not renew its keys again.
+            let was_carried = |cut: &Range<Duration>| {
+                nodes.iter().any(|neighbour| {
+                    let mut starts = cuts.of(own, neighbour).iter().map(|it| it.start);
+                    starts.any(|at| {
+                        (cut.start < at && at < cut.end) && self.network.was_paused(neighbour, at)
+                    })
+                })
+            };
             // Real links return one by one, at times that we don't know.
-            let leaks =
-                |cut| self.settings.has_quic || has_flapped(cut) || had_path(cut) || has_moved(cut);
+            let leaks = |cut| {
+                self.settings.has_quic
+                    || has_flapped(cut)
+                    || had_path(cut)
+                    || has_moved(cut)
+                    || was_carried(cut)
+            };
             let since = now.saturating_sub(LAST_DELETE_TIME);
             own_cuts().filter(|cut| cut.end >= since).any(leaks)
         })
