@@ -24,6 +24,7 @@ const LAB: &[&str] = &[
     "faults",
     "sabotage",
     "exhaust",
+    "costs",
     "laws",
     "mutants",
     "conformance",

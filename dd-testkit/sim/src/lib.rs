@@ -8,6 +8,7 @@
 //! | [`oracle`] | Computes a replica's expected state from the events it has seen |
 //! | [`sim`] | Runs random histories with faults, checking against the oracle after every step |
 //! | [`exhaust`] | Explores every interleaving of a few events |
+//! | [`costs`], [`sites`] | Measure how nodes catch up over a limited link, and guard the protocol's costs |
 //! | [`partition`], [`readers`], [`regions`], [`wide`] | Workloads for experiments |
 
 pub mod exhaust;
@@ -16,4 +17,4 @@ pub mod oracle;
 pub mod sim;
 mod trace;
 
-pub use measure::{partition, readers, regions, wide};
+pub use measure::{costs, partition, readers, regions, sites, wide};

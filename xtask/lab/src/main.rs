@@ -1,6 +1,7 @@
 //! Long-running checks, such as `cargo xtask sim` and `cargo xtask faults`.
 
 mod conformance;
+mod costs;
 mod exhaust;
 mod faults;
 mod laws;
@@ -31,6 +32,7 @@ enum Command {
     Sim(sim::Sim),
     Faults(faults::Faults),
     Exhaust(exhaust::Exhaust),
+    Costs(costs::Costs),
     Sabotage(sabotage::Sabotage),
     #[command(hide = true)]
     SabotageSearch(sabotage::Search),
@@ -45,6 +47,7 @@ fn main() -> ExitCode {
         Command::Sim(sim) => sim.run(),
         Command::Faults(faults) => faults.run(),
         Command::Exhaust(exhaust) => exhaust.run(),
+        Command::Costs(costs) => costs.run(),
         Command::Sabotage(sabotage) => sabotage.run(),
         Command::SabotageSearch(search) => search.run(),
         Command::Conformance(conformance) => conformance.run(),

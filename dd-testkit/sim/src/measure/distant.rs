@@ -1,11 +1,27 @@
-//! A virtual-time network with per-link delays. Each node runs membership and a replica.
+//! A virtual-time network with per-link delays, and one link of limited bandwidth. Each node runs membership and a replica.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dd_gossip::{Membership, NodeId, Replica, Time, membership_frame, membership_message};
+use dd_gossip::{Member, Membership, NodeId, Replica, Time, membership_frame, membership_message};
+
+use crate::measure::bottleneck::Bottleneck;
+
+/// A member list that never changes.
+#[derive(Debug)]
+pub(crate) struct FixedMembers(pub(crate) Vec<Member>);
+
+impl Membership for FixedMembers {
+    fn members(&self) -> Vec<Member> {
+        self.0.clone()
+    }
+
+    fn version(&self) -> u64 {
+        0
+    }
+}
 
 /// A running node.
 #[derive(Debug)]
@@ -25,6 +41,8 @@ enum Event {
     /// A connection to the node with this index was established.
     Connected(usize),
     Frame(usize, Bytes),
+    /// A frame of the node has left over the bottleneck, in this direction.
+    Sent(usize),
 }
 
 /// A frame that was delivered to a node.
@@ -53,6 +71,11 @@ pub(crate) struct WanNetwork {
     dialled: BTreeSet<(usize, usize)>,
     /// Nodes that are partitioned from the rest.
     cut_off: BTreeSet<usize>,
+    /// By default, all nodes are on one side of it.
+    pub(crate) bottleneck: Bottleneck,
+    /// The node whose process is suspended, and the events that wait for it.
+    paused: Option<usize>,
+    postponed: Vec<Event>,
 }
 
 impl WanNetwork {
@@ -70,6 +93,9 @@ impl WanNetwork {
             order: 0,
             dialled: BTreeSet::new(),
             cut_off: BTreeSet::new(),
+            bottleneck: Bottleneck::new(usize::MAX, Duration::ZERO, 1),
+            paused: None,
+            postponed: Vec::new(),
         }
     }
 
@@ -105,6 +131,54 @@ impl WanNetwork {
         self.numbers.get(&source.node).copied()
     }
 
+    /// Replaces the membership of node `at` with a fixed list.
+    pub(crate) fn set_members(&mut self, at: usize, members: Vec<Member>) -> Result<(), String> {
+        let node = &mut self.nodes[at];
+        (node.membership, node.version) = (Box::new(FixedMembers(members)), None);
+        self.pump(at)
+    }
+
+    /// Suspends the process of `node`, and resumes any that was suspended. Frames for a suspended
+    /// process wait at their senders.
+    pub(crate) fn pause(&mut self, node: Option<usize>) -> Result<(), String> {
+        let Some(resumed) = std::mem::replace(&mut self.paused, node) else {
+            return Ok(());
+        };
+        for event in std::mem::take(&mut self.postponed) {
+            self.push(self.now, resumed, event);
+        }
+        for at in 0..self.nodes.len() {
+            for frame in self.bottleneck.take_queue(at, resumed) {
+                self.send(at, resumed, frame);
+            }
+            self.pump(at)?;
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, from: usize, to: usize, frame: Bytes) {
+        let direction = self.bottleneck.direction(from, to);
+        if direction.is_some() || self.paused == Some(to) {
+            self.bottleneck.enqueue(from, to, frame);
+        } else {
+            let arrives = self.arrival(self.now, from, to);
+            self.push(arrives, to, Event::Frame(from, frame));
+        }
+        if let Some(direction) = direction {
+            self.send_across(direction);
+        }
+    }
+
+    /// Puts the next frame on the bottleneck, if `direction` is free.
+    fn send_across(&mut self, direction: usize) {
+        if let Some(it) = self.bottleneck.send(direction, self.paused) {
+            let left = self.now + it.time;
+            let arrives = self.arrival(left, it.from, it.to);
+            self.push(left, it.from, Event::Sent(direction));
+            self.push(arrives, it.to, Event::Frame(it.from, it.frame));
+        }
+    }
+
     fn push(&mut self, at: Time, to: usize, event: Event) {
         self.order += 1;
         self.events.push(Reverse((at, self.order, to, event)));
@@ -136,6 +210,7 @@ impl WanNetwork {
         self.dialled.remove(&(a.min(b), a.max(b)));
         for (x, y) in [(a, b), (b, a)] {
             if self.nodes[x].links.remove(&y) {
+                self.bottleneck.take_queue(x, y);
                 let (now, name) = (self.now, &self.names[y]);
                 let node = &mut self.nodes[x];
                 node.replica.handle_disconnected(now, name);
@@ -197,6 +272,11 @@ impl WanNetwork {
             self.now = now;
             let node = &mut self.nodes[to];
             match event {
+                Event::Sent(direction) => {
+                    self.bottleneck.release(direction);
+                    self.send_across(direction);
+                }
+                event if self.paused == Some(to) => self.postponed.push(event),
                 Event::Timer => {
                     if node.due.take_if(|due| *due <= now).is_none() {
                         continue;
@@ -242,8 +322,17 @@ impl WanNetwork {
         Ok(())
     }
 
+    /// Returns the index of `peer`, if node `at` is connected to it.
+    fn connection(&self, at: usize, peer: &NodeId) -> Option<usize> {
+        let to = self.numbers.get(peer).copied();
+        to.filter(|to| self.nodes[at].links.contains(to))
+    }
+
     /// Sends a node's pending frames, and opens and closes connections as its membership requests.
     fn pump(&mut self, at: usize) -> Result<(), String> {
+        if self.paused == Some(at) {
+            return Ok(());
+        }
         let now = self.now;
         let node = &mut self.nodes[at];
         let mut sent = Vec::new();
@@ -261,11 +350,20 @@ impl WanNetwork {
         }
         while node.replica.poll_event().is_some() {}
         let ready: Vec<NodeId> = node.replica.ready_peers().cloned().collect();
-        for peer in ready {
-            while let Some(frame) = node.replica.poll_transmit(now, &peer) {
-                sent.push((peer.clone(), frame));
+        for (to, frame) in sent {
+            if let Some(to) = self.connection(at, &to) {
+                self.send(at, to, frame);
             }
         }
+        for peer in ready {
+            while let Some(to) = self.connection(at, &peer)
+                && self.bottleneck.has_room(at, to)
+                && let Some(frame) = self.nodes[at].replica.poll_transmit(now, &peer)
+            {
+                self.send(at, to, frame);
+            }
+        }
+        let node = &mut self.nodes[at];
         let timer = node.membership.poll_timeout();
         let due = timer.map_or(node.replica.poll_timeout(), |timer| {
             timer.min(node.replica.poll_timeout())
@@ -277,14 +375,6 @@ impl WanNetwork {
         if is_earlier {
             node.due = Some(due);
             self.push(due, at, Event::Timer);
-        }
-        for (to, frame) in sent {
-            if let Some(&to) = self.numbers.get(&to)
-                && self.nodes[at].links.contains(&to)
-            {
-                let arrives = self.arrival(now, at, to);
-                self.push(arrives, to, Event::Frame(at, frame));
-            }
         }
         for member in members {
             let known = self.numbers.get(&member.node).copied();

@@ -1,9 +1,12 @@
 //! Workloads for experiments.
 
+mod bottleneck;
+pub mod costs;
 pub(crate) mod distant;
 pub mod partition;
 pub mod readers;
 pub mod regions;
+pub mod sites;
 pub mod wide;
 
 use dd_gossip::Config;

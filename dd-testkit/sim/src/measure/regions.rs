@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use crdt_core::{Dot, LwwRegister};
 use dd_gossip::{
-    Config, Member, MemberState, Membership, NameError, Region, Replica, Time, Timing, UpdateError,
+    Config, Member, MemberState, NameError, Region, Replica, Time, Timing, UpdateError,
     carries_data,
 };
 use dd_testkit::Rng;
 
 use crate::measure::config;
-use crate::measure::distant::{Delivery, WanNetwork};
+use crate::measure::distant::{Delivery, FixedMembers, WanNetwork};
 
 pub use cutoff::{HealOutcome, cut_off};
 pub use round_trips::REGIONS;
@@ -34,20 +34,6 @@ pub struct Spread {
     pub times: Vec<Duration>,
     /// Average number of times that a node received each event.
     pub copies: f64,
-}
-
-/// A static member list.
-#[derive(Debug)]
-struct StaticMembers(Vec<Member>);
-
-impl Membership for StaticMembers {
-    fn members(&self) -> Vec<Member> {
-        self.0.clone()
-    }
-
-    fn version(&self) -> u64 {
-        0
-    }
 }
 
 /// A write that has not reached all nodes yet.
@@ -143,7 +129,7 @@ fn start(nodes: usize, regions: usize) -> Result<WanNetwork, String> {
             ..config
         };
         let replica = Replica::new(config, Time::ZERO);
-        net.start(replica, Box::new(StaticMembers(members.clone())), [])?;
+        net.start(replica, Box::new(FixedMembers(members.clone())), [])?;
         net.run_until(net.now, |_| {})?;
     }
     net.delay = Box::new(delay(regions));

@@ -4,6 +4,7 @@
     reason = "helpers of tests fail the test that called them"
 )]
 
+mod costs;
 mod exhaust;
 mod expiry;
 mod machines;

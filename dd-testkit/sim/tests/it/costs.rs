@@ -1,0 +1,29 @@
+//! Checks the table of protocol costs.
+
+use dd_sim::costs;
+
+#[test]
+fn no_cost_is_worse_than_recorded() {
+    assert!(costs::rows().all(|row| row.contains('|')), "not recorded");
+    let measured = costs::rows().map(|row| costs::measure(row).unwrap());
+    let regressions = Vec::from_iter(measured.flat_map(|it| it.regressions));
+    assert!(
+        regressions.is_empty(),
+        "{regressions:#?}\nIf that is intended, run `cargo xtask costs --record`."
+    );
+}
+
+#[test]
+fn a_figure_may_be_a_fifth_worse() {
+    let regressions = |figures: &str| {
+        let measured = costs::measure(&format!("cutoff minutes=5 | lost=0 {figures}"));
+        measured.map(|it| it.regressions.len())
+    };
+    let row = costs::measure("cutoff minutes=5").unwrap().row;
+    let (_, rest) = row.split_once("heal_B=").unwrap();
+    let bytes: u64 = rest.split(' ').next().unwrap().parse().unwrap();
+    assert_eq!(regressions(&format!("heal_B={}", bytes * 85 / 100)), Ok(0));
+    assert_eq!(regressions(&format!("heal_B={}", bytes * 82 / 100)), Ok(1));
+    assert!(regressions("heal_B=many").is_err());
+    assert!(regressions("").is_err());
+}
