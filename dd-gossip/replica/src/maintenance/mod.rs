@@ -2,6 +2,7 @@
 
 mod completeness;
 mod counter_inheritance;
+mod peer_progress;
 mod scrub;
 mod sealing;
 pub(super) mod tombstone_gc;
