@@ -6,6 +6,7 @@ use dd_gossip_sync::{DuePush, MadePush};
 use dd_gossip_types::{NodeId, Time};
 
 use crate::Replica;
+use crate::core::backlog_limits::BacklogLimits;
 use crate::core::lag::PushProgress;
 
 /// # Pacing and backpressure
@@ -55,6 +56,12 @@ impl Replica {
     /// Like [`has_sent_all`](Self::has_sent_all), but the peer must have confirmed receipt.
     pub fn has_received_all(&self, node: &NodeId) -> bool {
         self.core.has_received_all(node)
+    }
+
+    /// Replaces the default limits, also after a reset. This has no stable API.
+    #[doc(hidden)]
+    pub fn set_backlog_limits(&mut self, limits: BacklogLimits) {
+        self.core.backlog_limits = limits;
     }
 
     /// Returns the number of events that this incarnation has created.

@@ -18,6 +18,7 @@ mod event_logs;
 mod eviction;
 mod expiry;
 mod failing_disk;
+mod feeding;
 mod former_names;
 mod frame_loss;
 mod golden;

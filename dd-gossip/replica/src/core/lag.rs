@@ -43,11 +43,10 @@ impl Core {
             if peer.in_remote_region || !process.is_pushed_to() {
                 return None;
             }
-            let (base, sync) = (&process.outgoing.base, &process.outgoing.sync);
-            let sent = sync.as_ref().map(|sync| sync.context()).or(base.as_ref());
+            let base = &process.outgoing.base;
             let progress = PushProgress {
                 since: process.since,
-                sent: sent.map_or(0, |sent| sent.max(own)),
+                sent: process.sent().map_or(0, |sent| sent.max(own)),
                 acknowledged: process.known.prefix(own),
                 is_synced_member: peer.member && !process.is_reader() && base.is_some(),
                 push_interval: self.config.timing.flush,
