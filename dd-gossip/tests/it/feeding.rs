@@ -1,12 +1,13 @@
 //! A source sends a read replica its backlog without a reconciliation, at a bounded cost to itself.
 
-use crdt_core::{OrSet, PnCounter};
-use dd_gossip::Replica;
+use crdt_core::{OrMap, OrSet, PnCounter};
+use dd_gossip::{BacklogLimits, Replica, UpdateError};
+use dd_testkit::Rng;
 
 use crate::memory_pressure::{adjust, press};
 use crate::readers::{feed, with_reader};
 use crate::support::net::Net;
-use crate::support::{config, count, insert};
+use crate::support::{WALL, config, count, insert, restarted};
 
 /// The largest backlog for which a source keeps tombstones.
 const MAX_FED_EVENTS: u64 = 65_536;
@@ -121,7 +122,136 @@ fn no_source_lets_a_full_read_replica_crowd_a_path() {
 #[test]
 fn source_keeps_overwrites_for_a_read_replica() {
     let mut net = with_stalled_reader();
-    net.write::<OrSet<String>>("a", "key", |set| _ = set.insert("x"));
+    insert(&mut net, "a", "key", "x");
     net.run_millis(1_000);
     assert_eq!(resume(&mut net), 0);
+}
+
+#[test]
+fn floor_of_another_member_causes_no_reconciliation() {
+    let mut net = with_stalled_reader();
+    net.delete("b", "key");
+    net.run_millis(1_000);
+    // This push brings the floor of b, which is above what the read replica has.
+    insert(&mut net, "b", "other", "x");
+    net.settle();
+    assert_eq!(resume(&mut net), 0);
+}
+
+#[test]
+fn read_replica_gets_a_delete_whose_tombstone_was_collected() {
+    let mut net = with_stalled_reader();
+    adjust(&mut net, "a", |it| it.tombstone_budget = Some(0));
+    net.delete("a", "key");
+    net.run_millis(5_000);
+    assert_eq!(resume(&mut net), 1);
+}
+
+#[test]
+fn read_replica_gets_an_overwrite_whose_tombstone_was_collected() {
+    let mut net = with_stalled_reader();
+    let limits = BacklogLimits::default();
+    net["a"].set_backlog_limits(BacklogLimits {
+        fed_events: 0,
+        ..limits
+    });
+    insert(&mut net, "a", "key", "x");
+    net.run_millis(1_000);
+    net["a"].set_backlog_limits(limits);
+    assert_eq!(resume(&mut net), 1);
+}
+
+/// Inserts `n` at two `keys` in one transaction.
+fn insert_atomically(net: &mut Net, name: &str, keys: [&str; 2], n: u64) {
+    let now = net.now;
+    let written = net[name].transaction(now, WALL, |tx| {
+        for key in keys {
+            tx.edit::<OrSet<u64>>(key.as_bytes()).insert(&n);
+        }
+        Ok::<_, UpdateError>(())
+    });
+    written.unwrap();
+}
+
+/// Without its record, the read replica could pass a transaction on in pieces.
+#[test]
+fn read_replica_gets_a_transaction_whose_record_was_collected() {
+    let mut net = with_stalled_reader();
+    press(&mut net, "a");
+    insert_atomically(&mut net, "a", ["x", "y"], 1);
+    net.run_millis(1_000);
+    assert_eq!(net["a"].status().transactions, 0);
+    assert_eq!(resume(&mut net), 1);
+}
+
+#[test]
+fn read_replica_gets_a_delete_that_its_source_got_without_a_tombstone() {
+    let mut net = with_stalled_reader();
+    net.disconnect("a", "b");
+    adjust(&mut net, "b", |it| it.tombstone_budget = Some(0));
+    net.delete("b", "key");
+    net.run_millis(5_000);
+    net.connect("a", "b");
+    net.run_millis(1_000);
+    assert_eq!(net["a"].status().records, 0);
+    assert_eq!(resume(&mut net), 1);
+}
+
+fn write_at_random(net: &mut Net, name: &str, rng: &mut Rng) {
+    type Nested = OrMap<u64, OrSet<u64>>;
+    let (key, n, m) = (
+        ["x", "y", "z"][rng.below(3)],
+        rng.below(3) as u64,
+        rng.below(2) as u64,
+    );
+    match rng.below(13) {
+        0 => _ = net.delete(name, key),
+        1 => net.write::<OrSet<u64>>(name, key, |set| _ = set.remove(&n)),
+        2 => net.write::<PnCounter>(name, key, |it| _ = it.reset()),
+        3 | 4 => net.write::<PnCounter>(name, key, |it| it.add(1)),
+        5 => net.write::<Nested>(name, key, |map| _ = map.remove(&m)),
+        6 => net.write::<Nested>(name, key, |map| _ = map.entry(&m).remove(&n)),
+        7 | 8 => net.write::<Nested>(name, key, |map| _ = map.entry(&m).insert(&n)),
+        9 => insert_atomically(net, name, [key, "w"], n),
+        _ => net.write::<OrSet<u64>>(name, key, |set| _ = set.insert(&n)),
+    }
+}
+
+/// The members collect tombstones, restart and seal, while links of a chain of read replicas stall.
+#[test]
+fn read_replicas_equal_their_source_after_each_stall() {
+    let members = ["a", "b", "c"];
+    let (mut pushed, mut seals) = (0, 0);
+    for seed in 0..40 {
+        let (mut net, mut rng) = (with_reader(&members).without_log(), Rng::new(seed));
+        net.put(Replica::reader(config("s", &[]), None, net.now));
+        feed(&mut net, "r", "s");
+        for round in 2..12 {
+            let (source, reader) = [("a", "r"), ("r", "s")][rng.below(2)];
+            let before = net[reader].counts().comparisons_received;
+            stall(&mut net, source, reader);
+            for _ in 0..16 {
+                write_at_random(&mut net, members[rng.below(3)], &mut rng);
+                net.run_millis(if rng.chance(60) { 300 } else { 0 });
+            }
+            if rng.chance(30) {
+                let name = members[rng.below(3)];
+                let config = restarted(name, round, &members);
+                net.put(Replica::restore(config, net[name].state(), net.now));
+                for other in members.into_iter().filter(|it| *it != name) {
+                    net.connect(name, other);
+                }
+                net.connect("a", "r");
+                net.run_millis(if rng.chance(50) { 130_000 } else { 1_000 });
+            }
+            net.release(source, reader);
+            net.settle();
+            net.release(reader, source);
+            net.run_millis(6_000);
+            net.assert_equal();
+            pushed += u64::from(net[reader].counts().comparisons_received == before);
+        }
+        seals += net["s"].status().origins.1;
+    }
+    assert!(pushed > 250 && seals > 20, "{pushed} {seals}");
 }
