@@ -1,13 +1,13 @@
 //! A source sends a read replica its backlog without a reconciliation, at a bounded cost to itself.
 
-use crdt_core::{OrMap, OrSet, PnCounter};
-use dd_gossip::{BacklogLimits, Replica, UpdateError};
+use crdt_core::{LwwRegister, OrMap, OrSet, PnCounter};
+use dd_gossip::{BacklogLimits, MAX_PUSH_EVENTS, Replica, UpdateError};
 use dd_testkit::Rng;
 
 use crate::memory_pressure::{adjust, press};
 use crate::readers::{feed, with_reader};
 use crate::support::net::Net;
-use crate::support::{WALL, config, count, insert, restarted};
+use crate::support::{WALL, config, count, craft, insert, node, restarted};
 
 /// The largest backlog for which a source keeps tombstones.
 const MAX_FED_EVENTS: u64 = 65_536;
@@ -254,4 +254,55 @@ fn read_replicas_equal_their_source_after_each_stall() {
         seals += net["s"].status().origins.1;
     }
     assert!(pushed > 250 && seals > 20, "{pushed} {seals}");
+}
+
+/// Gives the stalled read replica a backlog of `events` on b, most of which write `len` bytes. It
+/// is below the floor of b, so only a push can deliver it without a reconciliation.
+fn with_backlog(events: u64, len: usize) -> Net {
+    let mut net = with_stalled_reader();
+    net.delete("b", "key");
+    net.run_millis(1_000);
+    let value = "x".repeat(len);
+    for n in 1..events {
+        net.write::<LwwRegister<String>>("b", &n.to_string(), |it| it.set(&value));
+        if n % 256 == 0 {
+            net.run_millis(1);
+        }
+    }
+    net.run_millis(1_000);
+    net
+}
+
+#[test]
+fn largest_backlog_is_built_outside_the_lock_and_pushed() {
+    let mut net = with_backlog(MAX_FED_EVENTS, 1);
+    let now = net.now;
+    let push = net["a"].large_push(now, &node("r")).unwrap().make();
+    net["a"].begin_push(now, &node("r"), push);
+    assert_eq!(resume(&mut net), 0);
+}
+
+#[test]
+fn push_of_many_events_is_replaced_with_a_sync_at_16_mib() {
+    const LIMIT: usize = 16 * 1024 * 1024;
+    let many = MAX_PUSH_EVENTS + 1;
+    for (events, len, is_replaced) in [
+        (many, 4000, false),
+        (many, 4200, true),
+        (many - 1, 4200, false),
+    ] {
+        let mut net = with_backlog(events, len);
+        let mut pushed = 0;
+        while let Some(frame) = net.poll("a", "r") {
+            net.deliver("a", "r", &frame);
+            let is_push = craft::data_frame(&frame).is_some_and(|it| it.flags & craft::PUSH != 0);
+            pushed += if is_push { frame.len() } else { 0 };
+        }
+        assert_eq!(
+            resume(&mut net),
+            u64::from(is_replaced),
+            "{events} of {len} bytes"
+        );
+        assert!(!is_replaced || pushed < LIMIT + LIMIT / 100, "{pushed}");
+    }
 }

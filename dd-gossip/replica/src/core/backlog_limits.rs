@@ -1,10 +1,18 @@
 //! The sizes of a peer's backlog at which the protocol changes how it sends events.
 
+use crdt_core::holds;
+
+use crate::core::peer::Process;
 use crate::core::pushes::MAX_PUSH_EVENTS;
 
-/// Maximum backlog of a read replica for which its source keeps tombstones. A million keys take
-/// about two seconds to reconcile, so this allows for 30,000 writes per second.
+/// Maximum backlog of a read replica for which its source keeps tombstones, and which it sends in
+/// one push. A million keys take about two seconds to reconcile, so this allows for 30,000 writes
+/// per second.
 const MAX_FED_EVENTS: u64 = 16 * MAX_PUSH_EVENTS;
+
+/// Size in bytes at which a push of over [`MAX_PUSH_EVENTS`] events is replaced with a sync. The read
+/// replica buffers a push whole, and its memory policy does not count that.
+const MAX_FED_BYTES: usize = 16 * 1024 * 1024;
 
 /// The limits that a replica uses. Only simulators change them, because their runs have too few
 /// events to reach the defaults.
@@ -15,6 +23,8 @@ pub struct BacklogLimits {
     pub push_events: u64,
     /// Replaces `MAX_FED_EVENTS`.
     pub fed_events: u64,
+    /// Replaces `MAX_FED_BYTES`.
+    pub fed_bytes: usize,
 }
 
 impl Default for BacklogLimits {
@@ -22,6 +32,23 @@ impl Default for BacklogLimits {
         Self {
             push_events: MAX_PUSH_EVENTS,
             fed_events: MAX_FED_EVENTS,
+            fed_bytes: MAX_FED_BYTES,
         }
+    }
+}
+
+impl BacklogLimits {
+    /// Returns whether one push to `process` may carry that many `events`.
+    ///
+    /// A read replica gets larger pushes. Other members keep no tombstones for it, so the
+    /// alternative is a reconciliation, during which the next backlog builds up.
+    pub(crate) fn fits_in_push(&self, process: &Process, events: u64) -> bool {
+        events <= self.push_events
+            || process.is_reader() && events <= self.fed_events && holds!("feed-pushes-its-backlog")
+    }
+
+    /// Returns the size in bytes at which a push of that many `events` to `process` is given up.
+    pub(crate) fn max_push_bytes(&self, process: &Process, events: u64) -> Option<usize> {
+        (process.is_reader() && events > self.push_events).then_some(self.fed_bytes)
     }
 }
