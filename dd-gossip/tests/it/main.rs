@@ -1,6 +1,7 @@
 //! Integration tests that drive replicas through the public API, supplying frames and time.
 
 mod app_feature;
+mod backlogs;
 mod bootstrap;
 mod budgets;
 mod catch_up;
