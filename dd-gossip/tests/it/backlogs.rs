@@ -1,10 +1,11 @@
 //! A member that catches up under load gets each part of its backlog once.
 
 use bytes::Bytes;
-use dd_gossip::Timing;
+use dd_gossip::{Consistency, Timing};
 
-use crate::support::net::Net;
-use crate::support::{count, craft};
+use crate::memory_pressure::adjust;
+use crate::support::net::{Net, Sent};
+use crate::support::{count, craft, insert, node};
 
 fn drain(net: &mut Net, from: &str, to: &str) -> Vec<Bytes> {
     std::iter::from_fn(|| net.poll(from, to)).collect()
@@ -88,4 +89,78 @@ fn sync_that_loses_its_first_frame_is_repeated() {
         net.run_millis(10);
         assert_recovers(net, is_reliable);
     }
+}
+
+/// How long the sync of [`after_long_sync`] takes, in milliseconds.
+const SYNC_TIME: u64 = 2_000;
+
+/// Returns a cluster in which b has just got a long sync from a, which has written 100 events since.
+/// Only a and b are connected, and the link from b to a is paused.
+fn after_long_sync() -> Net {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    net.run_millis(5_000);
+    for (one, other) in [("a", "b"), ("a", "c"), ("b", "c")] {
+        net.disconnect(one, other);
+    }
+    insert(&mut net, "a", "old", "x");
+    // Collecting a tombstone that b lacks makes the sync a reconciliation, which is never rebased.
+    adjust(&mut net, "a", |it| it.tombstone_budget = Some(0));
+    insert(&mut net, "a", "gone", "x");
+    net.delete("a", "gone");
+    net.run_millis(5_000);
+    net.connect("a", "b");
+    let is_sync_to_b = |sent: Sent| sent.to == node("b") && craft::kind(&sent.frame) == craft::DATA;
+    while !is_sync_to_b(net.deliver_one().unwrap()) {}
+    net.pause_link("a", "b");
+    (0..100).for_each(|n| insert(&mut net, "a", "new", &n.to_string()));
+    net.run_millis(SYNC_TIME);
+    net.release("a", "b");
+    while net["b"].counts().comparisons_received == 0 {
+        net.deliver_one().unwrap();
+    }
+    net.pause_link("b", "a");
+    net
+}
+
+fn has_backlog(net: &Net) -> bool {
+    net["b"].has_seen(&net["a"].context().unsealed())
+}
+
+#[test]
+fn backlog_of_a_long_sync_waits_as_long_as_the_sync_took() {
+    let mut net = after_long_sync();
+    net.run_millis(SYNC_TIME - 1);
+    assert!(!has_backlog(&net));
+    net.run_millis(1);
+    assert!(has_backlog(&net));
+}
+
+#[test]
+fn majority_write_during_a_holdback_is_confirmed_at_once() {
+    let mut net = after_long_sync();
+    count(&mut net, "a", 1);
+    let write = net["a"].begin_confirm_at(Consistency::majority()).unwrap();
+    net.release("b", "a");
+    net.run_millis(1);
+    assert_eq!(net["a"].confirmed_by(write).len(), 2);
+}
+
+#[test]
+fn majority_read_during_a_holdback_gets_the_backlog_at_once() {
+    let mut net = after_long_sync();
+    let read = net["b"].begin_refresh().unwrap();
+    net.release("b", "a");
+    net.run_millis(1);
+    assert_eq!(net["b"].refreshed_by(read).len(), 2);
+    assert!(has_backlog(&net));
+}
+
+/// A store that stops or leaves calls `push_now`, and then runs no more timers.
+#[test]
+fn leaving_node_sends_what_it_has_held_back() {
+    let mut net = after_long_sync();
+    let now = net.now;
+    net["a"].push_now(now);
+    net.settle();
+    assert!(net["a"].has_sent_all(&node("b")) && has_backlog(&net));
 }

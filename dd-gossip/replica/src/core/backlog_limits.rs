@@ -1,6 +1,7 @@
 //! The sizes of a peer's backlog at which the protocol changes how it sends events.
 
 use crdt_core::holds;
+use dd_gossip_sync::LARGE_PUSH;
 
 use crate::core::peer::Process;
 use crate::core::pushes::MAX_PUSH_EVENTS;
@@ -25,6 +26,9 @@ pub struct BacklogLimits {
     pub fed_events: u64,
     /// Replaces `MAX_FED_BYTES`.
     pub fed_bytes: usize,
+    /// The smallest backlog of our events that we hold back after a long transfer. A smaller one is
+    /// cheap to send twice.
+    pub held_back_events: u64,
 }
 
 impl Default for BacklogLimits {
@@ -33,6 +37,7 @@ impl Default for BacklogLimits {
             push_events: MAX_PUSH_EVENTS,
             fed_events: MAX_FED_EVENTS,
             fed_bytes: MAX_FED_BYTES,
+            held_back_events: LARGE_PUSH,
         }
     }
 }

@@ -7,6 +7,7 @@
 mod costs;
 mod exhaust;
 mod expiry;
+mod healthy_nodes;
 mod machines;
 mod oracle;
 mod readers;

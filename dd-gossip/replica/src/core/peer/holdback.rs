@@ -1,0 +1,56 @@
+//! Keeps a member that is catching up from getting the same backlog twice.
+//!
+//! After a long sync, its receiver asks the next peer for what has been written meanwhile. That
+//! sync carries the events of all origins. If we pushed our own backlog beside it, everything would
+//! cross the link twice, and a member whose link is half full would never catch up.
+//!
+//! We therefore hold our data back until the member asks, which it does of one peer at a time.
+//! Digests prompt it to. It may be busy with a slow member, so we wait no longer than our transfer
+//! took.
+
+use std::time::Duration;
+
+use crdt_core::holds;
+use dd_gossip_sync::wire::frame::SyncKind;
+use dd_gossip_types::Time;
+
+use crate::core::peer::control_queue::ControlFrame;
+use crate::core::peer::{Process, PushScope};
+
+/// A wait for the peer's request, during which we send it no data.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Holdback {
+    /// When to send the next digest, or to end the wait.
+    pub(crate) due_at: Time,
+    until: Time,
+}
+
+impl Process {
+    /// Decides whether to hold back the backlog of our events that a long transfer of `kind` has
+    /// left.
+    pub(crate) fn hold_back_after(&mut self, now: Time, kind: SyncKind) {
+        if self.push_scope() == PushScope::Own
+            && kind != SyncKind::Push
+            && holds!("long-sync-awaits-request")
+        {
+            let until = now + now.since(self.outgoing.began);
+            self.outgoing.holdback = Some(Holdback { due_at: now, until });
+        }
+    }
+
+    /// Sends a digest and schedules the next one `interval` later, unless the wait is over.
+    pub(crate) fn handle_holdback_timeout(&mut self, now: Time, interval: Duration) {
+        match &mut self.outgoing.holdback {
+            Some(holdback) if now < holdback.until => {
+                holdback.due_at = holdback.until.min(now + interval);
+                self.control.add(ControlFrame::Digest);
+            }
+            _ => self.end_holdback(),
+        }
+    }
+
+    /// Stops waiting for the peer's request, if we are, and sends the backlog unasked.
+    pub(crate) fn end_holdback(&mut self) {
+        self.push.is_due |= self.outgoing.holdback.take().is_some();
+    }
+}
