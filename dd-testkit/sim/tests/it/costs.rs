@@ -27,3 +27,13 @@ fn a_figure_may_be_a_fifth_worse() {
     assert!(regressions("heal_B=many").is_err());
     assert!(regressions("").is_err());
 }
+
+fn assert_becomes_current(scenario: &str) {
+    let row = costs::measure(scenario).unwrap().row;
+    assert!(!row.contains("never"), "{row}");
+}
+
+#[test]
+fn member_recovers_from_a_large_value_of_the_only_writer() {
+    assert_becomes_current("large load=60 writers=1 keys=400 value=4000 seed=2");
+}

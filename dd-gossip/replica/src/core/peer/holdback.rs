@@ -4,18 +4,24 @@
 //! sync carries the events of all origins. If we pushed our own backlog beside it, everything would
 //! cross the link twice, and a member whose link is half full would never catch up.
 //!
+//! The same happens after a long push, if the member has meanwhile turned to another peer for our
+//! events. Each of the two transfers then gets half of the link.
+//!
 //! We therefore hold our data back until the member asks, which it does of one peer at a time.
 //! Digests prompt it to. It may be busy with a slow member, so we wait no longer than our transfer
 //! took.
 
 use std::time::Duration;
 
-use crdt_core::holds;
+use crdt_core::{ReplicaId, holds};
 use dd_gossip_sync::wire::frame::SyncKind;
 use dd_gossip_types::Time;
 
 use crate::core::peer::control_queue::ControlFrame;
 use crate::core::peer::{Process, PushScope};
+
+/// Interval at which the digest is repeated, in case it was lost or the peer was busy.
+const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A wait for the peer's request, during which we send it no data.
 #[derive(Clone, Copy, Debug)]
@@ -26,23 +32,28 @@ pub(crate) struct Holdback {
 }
 
 impl Process {
-    /// Decides whether to hold back the backlog of our events that a long transfer of `kind` has
-    /// left.
-    pub(crate) fn hold_back_after(&mut self, now: Time, kind: SyncKind) {
+    /// Decides whether to hold back the backlog of our events, those of `own`, that a long transfer
+    /// of `kind` has left. Call this before the base advances.
+    pub(crate) fn hold_back_after(&mut self, now: Time, kind: SyncKind, own: ReplicaId) {
+        // A push is applied at its end, so the peer can only have got these events elsewhere.
+        let base = self.outgoing.base.as_ref();
+        let uses_detour = base.is_some_and(|base| self.known.max(own) > base.max(own));
         if self.push_scope() == PushScope::Own
-            && kind != SyncKind::Push
+            && (kind != SyncKind::Push || uses_detour && holds!("bypassed-push-awaits-request"))
             && holds!("long-sync-awaits-request")
         {
             let until = now + now.since(self.outgoing.began);
-            self.outgoing.holdback = Some(Holdback { due_at: now, until });
+            let due_at = until.min(now + DIGEST_INTERVAL);
+            self.outgoing.holdback = Some(Holdback { due_at, until });
+            self.control.add(ControlFrame::Digest);
         }
     }
 
-    /// Sends a digest and schedules the next one `interval` later, unless the wait is over.
-    pub(crate) fn handle_holdback_timeout(&mut self, now: Time, interval: Duration) {
+    /// Sends a digest and schedules the next one, unless the wait is over.
+    pub(crate) fn handle_holdback_timeout(&mut self, now: Time) {
         match &mut self.outgoing.holdback {
             Some(holdback) if now < holdback.until => {
-                holdback.due_at = holdback.until.min(now + interval);
+                holdback.due_at = holdback.until.min(now + DIGEST_INTERVAL);
                 self.control.add(ControlFrame::Digest);
             }
             _ => self.end_holdback(),
