@@ -37,3 +37,8 @@ fn assert_becomes_current(scenario: &str) {
 fn member_recovers_from_a_large_value_of_the_only_writer() {
     assert_becomes_current("large load=60 writers=1 keys=400 value=4000 seed=2");
 }
+
+#[test]
+fn member_returns_to_the_pushes_of_four_distant_writers() {
+    assert_becomes_current("return load=55 near=4 writers=4 delay=30 keys=1000 seed=2");
+}
