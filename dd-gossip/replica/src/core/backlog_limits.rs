@@ -15,6 +15,9 @@ const MAX_FED_EVENTS: u64 = 16 * MAX_PUSH_EVENTS;
 /// replica buffers a push whole, and its memory policy does not count that.
 const MAX_FED_BYTES: usize = 16 * 1024 * 1024;
 
+/// The size in bytes from which even a backlog of few events is held back after a long transfer.
+const MIN_HELD_BACK_BYTES: u64 = 64 * 1024;
+
 /// The limits that a replica uses. Only simulators change them, because their runs have too few
 /// events to reach the defaults.
 #[doc(hidden)]
@@ -50,6 +53,11 @@ impl BacklogLimits {
     pub(crate) fn fits_in_push(&self, process: &Process, events: u64) -> bool {
         events <= self.push_events
             || process.is_reader() && events <= self.fed_events && holds!("feed-pushes-its-backlog")
+    }
+
+    /// Returns whether it pays to hold back a backlog of `events`, from writes of up to `bytes`.
+    pub(crate) fn is_worth_holding_back(&self, events: u64, bytes: u64) -> bool {
+        events >= self.held_back_events || events > 0 && bytes >= MIN_HELD_BACK_BYTES
     }
 
     /// Returns the size in bytes at which a push of that many `events` to `process` is given up.

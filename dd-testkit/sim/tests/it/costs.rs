@@ -42,3 +42,8 @@ fn member_recovers_from_a_large_value_of_the_only_writer() {
 fn member_returns_to_the_pushes_of_four_distant_writers() {
     assert_becomes_current("return load=55 near=4 writers=4 delay=30 keys=1000 seed=2");
 }
+
+#[test]
+fn member_recovers_while_few_large_values_are_written() {
+    assert_becomes_current("large load=55 writers=1 keys=40 value=100000");
+}
