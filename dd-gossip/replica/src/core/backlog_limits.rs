@@ -1,5 +1,7 @@
 //! The sizes of a peer's backlog at which the protocol changes how it sends events.
 
+use std::time::Duration;
+
 use crdt_core::holds;
 use dd_gossip_sync::LARGE_PUSH;
 
@@ -32,6 +34,8 @@ pub struct BacklogLimits {
     /// The smallest backlog of our events that we hold back after a long transfer. A smaller one is
     /// cheap to send twice.
     pub held_back_events: u64,
+    /// Replaces [`Timing::hold`](crate::Timing::hold) as the duration of a long transfer.
+    pub long_transfer: Option<Duration>,
 }
 
 impl Default for BacklogLimits {
@@ -41,6 +45,7 @@ impl Default for BacklogLimits {
             fed_events: MAX_FED_EVENTS,
             fed_bytes: MAX_FED_BYTES,
             held_back_events: LARGE_PUSH,
+            long_transfer: None,
         }
     }
 }

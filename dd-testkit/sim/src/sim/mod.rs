@@ -14,6 +14,7 @@
 //!
 //! Some runs enable additional features. The seed selects these, so that other runs are unaffected:
 //!
+//! * `backlogs`: links stall in the middle of a push.
 //! * `deadlines`: keys expire.
 //! * `hostile`: a peer misbehaves.
 //! * `members`: nodes join and leave, using SWIM over the same network.
@@ -26,6 +27,7 @@
 //! considered alive, departed nodes must not be members, dead incarnations must be sealed, and the
 //! owned keys must be exactly those written by running processes.
 
+mod backlogs;
 mod checks;
 mod deadlines;
 mod disks;

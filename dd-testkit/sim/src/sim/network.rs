@@ -49,7 +49,7 @@ pub(super) struct Link {
     /// Whether frames are dropped silently.
     pub(super) silent: bool,
     pub(super) in_flight: usize,
-    window: usize,
+    pub(super) window: usize,
     delay: Duration,
     last_arrival: Time,
 }

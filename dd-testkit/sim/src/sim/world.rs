@@ -23,7 +23,7 @@ use crate::sim::pressure;
 use crate::sim::quorum::{Quorum, View, majority};
 use crate::sim::readers::Reader;
 use crate::sim::versions::Versions;
-use crate::sim::{Options, Tally};
+use crate::sim::{Options, Tally, backlogs};
 
 /// Maximum number of old snapshots kept per node.
 const SNAPSHOTS: usize = 4;
@@ -65,6 +65,8 @@ pub(super) struct World {
     pub(super) reader: Option<Reader>,
     /// Whether all writes target one counter, which makes otherwise rare cases frequent.
     pub(super) one_counter: bool,
+    /// Whether links stall in the middle of a push.
+    has_stalls: bool,
     /// Whether the run continues after convergence.
     continues_after_convergence: bool,
 }
@@ -143,6 +145,7 @@ impl World {
             regions: (seed % 9 == 7).then(|| 2 + seed as usize / 9 % 3),
             reader: (seed % 7 == 3).then(|| Reader::new(seed)),
             one_counter,
+            has_stalls: seed % 5 == 2,
             continues_after_convergence: options.crashes && seed % 6 == 1,
         }
     }
@@ -155,6 +158,9 @@ impl World {
         }
         for _ in 0..self.rng.below(self.options.steps) + self.options.steps / 4 {
             self.step()?;
+            if self.has_stalls && self.rng.chance(10) {
+                self.stall_a_push()?;
+            }
             self.attack()?;
             self.maybe_change_deadline()?;
             self.maybe_change_pressure()?;
@@ -274,7 +280,7 @@ impl World {
         Ok(())
     }
 
-    fn local(&mut self, at: usize) -> Result<(), String> {
+    pub(super) fn local(&mut self, at: usize) -> Result<(), String> {
         let op = if self.one_counter {
             Op::on_shared_counter(&mut self.rng)
         } else {
@@ -620,6 +626,7 @@ impl World {
             }
             restored => Replica::start(config, membership.unwrap_or(&listed), restored, self.now),
         };
+        replica.set_backlog_limits(backlogs::limits(nonce));
         match nonce / 9 % 4 {
             0 => replica.disable_event_logs(),
             // Like a custom driver, which only sends its features once it has a reason to.

@@ -67,6 +67,7 @@ impl World {
         };
         let mut replica = Replica::start(config, &*process.membership, opened.restored, time);
         replica.advertise_app_feature();
+        replica.set_backlog_limits(crate::sim::backlogs::limits(nonce));
         if nonce.is_multiple_of(4) {
             replica.disable_event_logs();
         }
