@@ -16,6 +16,14 @@ impl Diagnosis<'_> {
     /// Reports replication lag in both directions. The problem's node is the one that is behind.
     pub(super) fn check_lag(&mut self) {
         let (status, local) = (self.status, self.local());
+        if status.replica.stays_behind {
+            let text = format!("{local} keeps syncing, but does not catch up with the writes");
+            let remedy = format!(
+                "Write more slowly until it has, or give {local} a faster link or more CPU time. \
+                 If it is a read replica, also check that its source is not short of memory"
+            );
+            self.report(ProblemKind::Lagging, text, remedy).node = Some(local.clone());
+        }
         for peer in &status.replica.peers {
             // The connection to a crashed member outlives it, and it is already reported as down.
             let member = status.member(&peer.node);
