@@ -3,6 +3,7 @@
 
 mod availability;
 mod cache_recovery;
+mod catching_up;
 mod cleared_registers;
 mod copies;
 mod deadlines;

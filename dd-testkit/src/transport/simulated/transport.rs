@@ -202,7 +202,8 @@ impl Transport for SlowTransport {
             .back()
             .map_or(earliest, |last| earliest.max(last.due));
         queue.bytes += frame.len();
-        let due = start + link.time_to_send(&frame);
+        let shared = state.downlinks.get_mut(peer).map(|it| it.enqueue(&frame));
+        let due = (start + link.time_to_send(&frame)).max(shared.unwrap_or(start));
         let sent = Instant::now();
         queue.frames.push_back(InFlight {
             bytes: frame,
