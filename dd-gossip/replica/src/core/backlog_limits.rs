@@ -13,7 +13,7 @@ use crate::core::pushes::MAX_PUSH_EVENTS;
 /// per second.
 const MAX_FED_EVENTS: u64 = 16 * MAX_PUSH_EVENTS;
 
-/// Size in bytes at which a push of over [`MAX_PUSH_EVENTS`] events is replaced with a sync. The read
+/// Size in bytes above which a push of over [`MAX_PUSH_EVENTS`] events is replaced with a sync. The read
 /// replica buffers a push whole, and its memory policy does not count that.
 const MAX_FED_BYTES: usize = 16 * 1024 * 1024;
 
@@ -65,7 +65,7 @@ impl BacklogLimits {
         events >= self.held_back_events || events > 0 && bytes >= MIN_HELD_BACK_BYTES
     }
 
-    /// Returns the size in bytes at which a push of that many `events` to `process` is given up.
+    /// Returns the size in bytes above which a push of that many `events` to `process` is not sent.
     pub(crate) fn max_push_bytes(&self, process: &Process, events: u64) -> Option<usize> {
         (process.is_reader() && events > self.push_events).then_some(self.fed_bytes)
     }
