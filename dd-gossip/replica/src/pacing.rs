@@ -11,8 +11,9 @@ use crate::core::lag::PushProgress;
 
 /// # Pacing and backpressure
 impl Replica {
-    /// Pushes local events immediately, without further batching. Peers that we don't push to are
-    /// asked to confirm that they have the events.
+    /// Pushes local events immediately, without further batching, and also those that are held back
+    /// for a peer that is catching up. Peers that we don't push to are asked to confirm that they
+    /// have the events.
     pub fn push_now(&mut self, now: Time) {
         self.core.push_now(now);
         self.quorum.request_remote_confirmations(&mut self.core);

@@ -136,19 +136,40 @@ fn backlog_of_a_long_sync_waits_as_long_as_the_sync_took() {
 }
 
 #[test]
-fn majority_write_during_a_holdback_is_confirmed_at_once() {
+fn majority_write_during_a_holdback_is_confirmed_once_the_member_asks() {
     let mut net = after_long_sync();
     count(&mut net, "a", 1);
     let write = net["a"].begin_confirm_at(Consistency::majority()).unwrap();
+    net.run_millis(100);
+    assert!(!has_backlog(&net));
     net.release("b", "a");
     net.run_millis(1);
     assert_eq!(net["a"].confirmed_by(write).len(), 2);
 }
 
+/// Dropping the requests of b stands for a slow member that keeps it busy.
 #[test]
-fn majority_read_during_a_holdback_gets_the_backlog_at_once() {
+fn majority_write_waits_at_most_as_long_as_the_sync_took() {
+    let mut net = after_long_sync();
+    let start = net.now;
+    let write = net["a"].begin_confirm_at(Consistency::majority()).unwrap();
+    while net["a"].confirmed_by(write).len() < 2 {
+        assert!(net.now.since(start).as_millis() <= u128::from(SYNC_TIME));
+        net.run_millis(10);
+        for frame in drain(&mut net, "b", "a") {
+            if craft::kind(&frame) != craft::WANT {
+                net.deliver("b", "a", &frame);
+            }
+        }
+    }
+}
+
+#[test]
+fn majority_read_during_a_holdback_gets_the_backlog() {
     let mut net = after_long_sync();
     let read = net["b"].begin_refresh().unwrap();
+    net.run_millis(100);
+    assert!(!has_backlog(&net));
     net.release("b", "a");
     net.run_millis(1);
     assert_eq!(net["b"].refreshed_by(read).len(), 2);

@@ -35,7 +35,7 @@ impl TransferHistory {
         self.end_period_if_due(now);
     }
 
-    /// Ends the period if it is long enough. Don't call this during a transfer.
+    /// Ends the period if it is long enough. A transfer in progress counts towards the next one.
     pub(crate) fn end_period_if_due(&mut self, now: Time) {
         let length = now.since(self.period_start);
         if length < PERIOD {

@@ -23,7 +23,7 @@ pub(crate) struct CatchUp {
     pub(crate) deferred: bool,
     /// When we discarded data from the peer and postponed the request, if we try again soon.
     pub(crate) deferred_at: Option<Time>,
-    /// When we last gave the peer's buffered pushes more time, because another peer was sending.
+    /// When we last gave the peer's buffered pushes more time, because we could not ask it.
     pub(crate) buffer_extended_at: Time,
     /// Whether we ignored data frames from the peer, and must request their events again.
     pub(crate) has_dropped_frames: bool,
