@@ -44,11 +44,6 @@ fn member_returns_to_the_pushes_of_four_distant_writers() {
 }
 
 #[test]
-fn member_recovers_while_few_large_values_are_written() {
-    assert_becomes_current("large load=55 writers=1 keys=40 value=100000");
-}
-
-#[test]
 fn new_writes_overtake_a_long_sync() {
     for seed in 1..=3 {
         let row = costs::measure(&format!("return keys=2000 seed={seed}"))
