@@ -184,6 +184,8 @@ fn stalled_read_replica_causes_no_eviction_or_refused_write() {
                 cluster.wait(5).await;
                 assert!(reader.is_ready());
                 cluster.limit_downlink(None, 100, LATENCY);
+                let tombstones =
+                    async |node| store(cluster, node).await.status().unwrap().replica.records;
                 for round in 0..100 {
                     let name = format!("{round:040}:{{}}");
                     cluster
@@ -192,6 +194,12 @@ fn stalled_read_replica_causes_no_eviction_or_refused_write() {
                             &crate::numbered(200, &format!("SET {name} 1\nDEL {name}")),
                         )
                         .await;
+                    // The members would have collected these by now, but for the read replica.
+                    if round == 0 {
+                        cluster.wait(2).await;
+                        let kept = tombstones(0).await + tombstones(1).await;
+                        assert!((100..=200).contains(&kept), "{kept}");
+                    }
                     sleep(Duration::from_millis(100)).await;
                 }
                 for node in 0..2 {

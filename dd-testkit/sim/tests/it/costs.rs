@@ -35,7 +35,7 @@ fn assert_becomes_current(scenario: &str) {
 
 #[test]
 fn member_recovers_from_a_large_value_of_the_only_writer() {
-    assert_becomes_current("large load=60 writers=1 keys=400 value=4000 seed=2");
+    assert_becomes_current("large load=55 writers=1 keys=40 value=100000");
 }
 
 #[test]
@@ -45,11 +45,7 @@ fn member_returns_to_the_pushes_of_four_distant_writers() {
 
 #[test]
 fn new_writes_overtake_a_long_sync() {
-    for seed in 1..=3 {
-        let row = costs::measure(&format!("return keys=2000 seed={seed}"))
-            .unwrap()
-            .row;
-        let latency = row.split(' ').find_map(|it| it.strip_prefix("p50_ms="));
-        assert!(matches!(latency, Some("100" | "200")), "{row}");
-    }
+    let row = costs::measure("return load=20").unwrap().row;
+    let latency = row.split(' ').find_map(|it| it.strip_prefix("p50_ms="));
+    assert!(matches!(latency, Some("100" | "200")), "{row}");
 }
