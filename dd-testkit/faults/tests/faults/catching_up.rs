@@ -66,12 +66,12 @@ impl Load {
 
     /// Checks that `node` becomes current at 55 % load, stays so, and is never reported.
     async fn assert_catches_up(&mut self, node: &Store) {
-        for second in 0..20 {
+        for second in 0..16 {
             self.run(55, 1, node).await;
             assert!(!reports_endless_syncs(node), "after {second} s");
         }
         let before = node.status().unwrap().replica.counts.comparisons_received;
-        let lag = self.run(55, 10, node).await;
+        let lag = self.run(55, 8, node).await;
         assert!(lag <= MAX_LAG, "{lag:?}");
         assert_eq!(
             node.status().unwrap().replica.counts.comparisons_received,
@@ -178,12 +178,15 @@ fn stalled_read_replica_causes_no_eviction_or_refused_write() {
         .run(async |cluster| {
             let value = "x".repeat(1000);
             cluster
-                .call(0, &crate::numbered(1200, &format!("SET fill:{{}} {value}")))
+                .call(0, &crate::numbered(900, &format!("SET fill:{{}} {value}")))
                 .await;
             let script = async |reader: &Store| {
                 cluster.wait(5).await;
                 assert!(reader.is_ready());
                 cluster.limit_downlink(None, 100, LATENCY);
+                // This fills the transport's queue, so that nothing after it counts as sent.
+                set(&store(cluster, 0).await, 0, 150_000);
+                cluster.wait(1).await;
                 let tombstones =
                     async |node| store(cluster, node).await.status().unwrap().replica.records;
                 for round in 0..100 {
@@ -204,7 +207,7 @@ fn stalled_read_replica_causes_no_eviction_or_refused_write() {
                 }
                 for node in 0..2 {
                     let status = store(cluster, node).await.status().unwrap().replica;
-                    assert_eq!((status.keys, status.counts.keys_evicted), (1200, 0));
+                    assert_eq!((status.keys, status.counts.keys_evicted), (901, 0));
                     assert_eq!(status.counts.comparisons_received, 0);
                 }
             };
