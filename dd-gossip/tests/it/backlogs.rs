@@ -110,13 +110,13 @@ fn after_long_sync() -> Net {
     net.run_millis(5_000);
     net.connect("a", "b");
     let is_sync_to_b = |sent: Sent| sent.to == node("b") && craft::kind(&sent.frame) == craft::DATA;
-    while !is_sync_to_b(net.deliver_one().unwrap()) {}
+    while !is_sync_to_b(net.deliver_one().expect("a sync follows")) {}
     net.pause_link("a", "b");
     (0..100).for_each(|n| insert(&mut net, "a", "new", &n.to_string()));
     net.run_millis(SYNC_TIME);
     net.release("a", "b");
     while net["b"].counts().comparisons_received == 0 {
-        net.deliver_one().unwrap();
+        net.deliver_one().expect("the sync goes on");
     }
     net.pause_link("b", "a");
     net

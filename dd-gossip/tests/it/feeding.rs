@@ -170,7 +170,7 @@ fn insert_atomically(net: &mut Net, name: &str, keys: [&str; 2], n: u64) {
         }
         Ok::<_, UpdateError>(())
     });
-    written.unwrap();
+    written.expect("within the limits");
 }
 
 /// Without its record, the read replica could pass a transaction on in pieces.
@@ -275,7 +275,10 @@ fn with_backlog(events: u64, len: usize) -> Net {
 
 fn build_large_push(net: &mut Net) {
     let now = net.now;
-    let push = net["a"].large_push(now, &node("r")).unwrap().make();
+    let push = net["a"]
+        .large_push(now, &node("r"))
+        .expect("a push is due")
+        .make();
     net["a"].begin_push(now, &node("r"), push);
 }
 

@@ -46,7 +46,9 @@ impl Load {
             let writer = &self.writers[count as usize % 2];
             set(writer, self.rng.below(KEYS), VALUE_SIZE);
             if self.rng.chance(10) {
-                writer.delete(&key(self.rng.below(KEYS))).unwrap();
+                writer
+                    .delete(&key(self.rng.below(KEYS)))
+                    .expect("the store runs");
             }
             lacking.push_back((Instant::now(), context(writer)));
             sleep_until(start + interval * count).await;
@@ -70,11 +72,20 @@ impl Load {
             self.run(55, 1, node).await;
             assert!(!reports_endless_syncs(node), "after {second} s");
         }
-        let before = node.status().unwrap().replica.counts.comparisons_received;
+        let before = node
+            .status()
+            .expect("the store runs")
+            .replica
+            .counts
+            .comparisons_received;
         let lag = self.run(55, 8, node).await;
         assert!(lag <= MAX_LAG, "{lag:?}");
         assert_eq!(
-            node.status().unwrap().replica.counts.comparisons_received,
+            node.status()
+                .expect("the store runs")
+                .replica
+                .counts
+                .comparisons_received,
             before
         );
     }
@@ -92,7 +103,9 @@ fn key(n: usize) -> Key<LwwRegister<String>> {
 
 fn set(store: &Store, n: usize, len: usize) {
     let value = "x".repeat(len);
-    store.update(&key(n), |it| it.set(value.as_str())).unwrap();
+    store
+        .update(&key(n), |it| it.set(value.as_str()))
+        .expect("the store runs");
 }
 
 fn context(store: &Store) -> Context {
@@ -100,7 +113,7 @@ fn context(store: &Store) -> Context {
 }
 
 fn reports_endless_syncs(node: &Store) -> bool {
-    let mut problems = node.problems().unwrap().into_iter();
+    let mut problems = node.problems().expect("the store runs").into_iter();
     problems.any(|it| it.kind == ProblemKind::Lagging && it.text.contains("keeps syncing"))
 }
 

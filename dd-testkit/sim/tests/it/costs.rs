@@ -29,7 +29,7 @@ fn a_figure_may_be_a_fifth_worse() {
 }
 
 fn assert_becomes_current(scenario: &str) {
-    let row = costs::measure(scenario).unwrap().row;
+    let row = costs::measure(scenario).expect("the row runs").row;
     assert!(!row.contains("never"), "{row}");
 }
 

@@ -48,7 +48,13 @@ fn assert_majority_is_prompt(mut sites: Sites) -> Outcome {
     }
     let write = sites.with(0, |it, _| it.begin_confirm_at(Consistency::majority()))?;
     sites.run(10)?;
-    assert_eq!(sites.node(0).confirmed_by(write.unwrap()).len(), 2);
+    assert_eq!(
+        sites
+            .node(0)
+            .confirmed_by(write.expect("no call is waiting"))
+            .len(),
+        2
+    );
     Ok(())
 }
 
