@@ -260,6 +260,11 @@ fn read_replicas_equal_their_source_after_each_stall() {
 /// is below the floor of b, so only a push can deliver it without a reconciliation.
 fn with_backlog(events: u64, len: usize) -> Net {
     let mut net = with_stalled_reader();
+    // This stands for a large store.
+    net["a"].set_backlog_limits(BacklogLimits {
+        min_fed_room: usize::MAX,
+        ..BacklogLimits::default()
+    });
     net.delete("b", "key");
     net.run_millis(1_000);
     let value = "x".repeat(len);
@@ -311,5 +316,27 @@ fn push_of_many_events_is_replaced_with_a_sync_at_16_mib() {
             // No part of a replaced push is sent.
             assert!(net["a"].counts().bytes_sent - before < events * len as u64 * 11 / 10);
         }
+    }
+}
+
+/// The push takes about 2.5 MB on the read replica.
+#[test]
+fn push_of_many_events_may_take_a_third_of_the_store() {
+    for (megabytes, reconciliations) in [(6, 1), (9, 0)] {
+        let mut net = with_reader(&["a", "b"]).without_log();
+        let value = "x".repeat(megabytes * 1_000_000);
+        net.write::<LwwRegister<String>>("a", "large", |it| it.set(&value));
+        net.run_millis(1_000);
+        stall(&mut net, "a", "r");
+        for n in 0..=MAX_PUSH_EVENTS {
+            insert(&mut net, "b", "key", &n.to_string());
+            net.run_millis(u64::from(n % 256 == 0));
+        }
+        net.delete("b", "key");
+        net.run_millis(1_000);
+        // This push brings the floor of b, so a sync would be a reconciliation.
+        insert(&mut net, "b", "other", "x");
+        net.run_millis(10);
+        assert_eq!(resume(&mut net), reconciliations, "{megabytes} MB");
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crdt_core::holds;
+use dd_gossip_keyspace::KeySpace;
 use dd_gossip_sync::LARGE_PUSH;
 
 use crate::core::peer::Process;
@@ -16,6 +17,12 @@ const MAX_FED_EVENTS: u64 = 16 * MAX_PUSH_EVENTS;
 /// Size in bytes above which a push of over [`MAX_PUSH_EVENTS`] events is replaced with a sync. The read
 /// replica buffers a push whole, and its memory policy does not count that.
 const MAX_FED_BYTES: usize = 16 * 1024 * 1024;
+
+/// The memory for such a push may be the size of the store divided by this. A read replica has room
+/// for about twice its data, and a small store is cheap to reconcile anyway.
+const FED_ROOM_DIVISOR: usize = 3;
+/// The memory that a read replica needs for each event of a push, beside its encoded size.
+const BYTES_PER_FED_EVENT: usize = 600;
 
 /// The size in bytes from which even a backlog of few events is held back after a long transfer.
 const MIN_HELD_BACK_BYTES: u64 = 64 * 1024;
@@ -31,6 +38,8 @@ pub struct BacklogLimits {
     pub fed_events: u64,
     /// Replaces `MAX_FED_BYTES`.
     pub fed_bytes: usize,
+    /// The memory that such a push may take however small the store is.
+    pub min_fed_room: usize,
     /// The smallest backlog of our events that we hold back after a long transfer. A smaller one is
     /// cheap to send twice.
     pub held_back_events: u64,
@@ -44,6 +53,7 @@ impl Default for BacklogLimits {
             push_events: MAX_PUSH_EVENTS,
             fed_events: MAX_FED_EVENTS,
             fed_bytes: MAX_FED_BYTES,
+            min_fed_room: 0,
             held_back_events: LARGE_PUSH,
             long_transfer: None,
         }
@@ -66,7 +76,18 @@ impl BacklogLimits {
     }
 
     /// Returns the size in bytes above which a push of that many `events` to `process` is not sent.
-    pub(crate) fn max_push_bytes(&self, process: &Process, events: u64) -> Option<usize> {
-        (process.is_reader() && events > self.push_events).then_some(self.fed_bytes)
+    pub(crate) fn max_push_bytes(
+        &self,
+        process: &Process,
+        events: u64,
+        keys: &KeySpace,
+    ) -> Option<usize> {
+        (process.is_reader() && events > self.push_events).then(|| {
+            let room = self
+                .min_fed_room
+                .max(keys.store().heap_bytes() / FED_ROOM_DIVISOR);
+            let overhead = BYTES_PER_FED_EVENT.saturating_mul(events as usize);
+            self.fed_bytes.min(room.saturating_sub(overhead))
+        })
     }
 }

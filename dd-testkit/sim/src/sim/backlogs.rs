@@ -18,6 +18,7 @@ pub(super) fn limits(nonce: u64) -> BacklogLimits {
         push_events,
         fed_events: push_events * [2, 16][rng.below(2)],
         fed_bytes: [100, 10_000][rng.below(2)],
+        min_fed_room: usize::MAX,
         held_back_events: 1,
         long_transfer: rng.chance(75).then_some(Duration::from_micros(1)),
     }
