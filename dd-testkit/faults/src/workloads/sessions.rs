@@ -1,10 +1,11 @@
 //! Sessions expire after a short TTL, and not earlier, unless any node extends them.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Workload;
+use crate::checks::Excuse;
 use crate::client::{Client, Step};
 use crate::health::DELIVERY_TIME;
 use crate::world::World;
@@ -18,18 +19,17 @@ pub(super) struct Sessions {
     /// The item, node and time of each extension that is not due on the other nodes yet.
     in_flight: RefCell<Vec<(u64, usize, Duration)>>,
     /// The items whose extensions may have stayed on a minority, next to a full cache.
-    at_risk: RefCell<BTreeSet<u64>>,
+    at_risk: RefCell<BTreeMap<u64, Excuse>>,
 }
 
 impl Sessions {
-    /// Finds the extensions that a majority need not have received. A full cache is always under
-    /// pressure, so that majority deletes those sessions.
+    /// Finds the extensions that a majority need not have received.
     fn update_risks(&self, world: &World) {
         let mut in_flight = self.in_flight.borrow_mut();
         let due = in_flight.extract_if(.., |(.., at)| *at + DELIVERY_TIME <= world.now());
         for (item, node, at) in due {
-            if !world.config.cache.is_empty() && world.lack_of_majority(node, at).is_some() {
-                self.at_risk.borrow_mut().insert(item);
+            if let Some(excuse) = world.missed_extension(node, at) {
+                self.at_risk.borrow_mut().insert(item, excuse);
             }
         }
     }
@@ -82,9 +82,7 @@ impl Workload for Sessions {
         let present: BTreeSet<u64> = numbers.flat_map(str::parse).collect();
         let history = client.history.clone();
         for item in history.surely_changed("extend") {
-            let is_at_risk = self.at_risk.borrow().contains(&item);
-            let excuse =
-                is_at_risk.then_some("only a minority extended a session beside a full cache");
+            let excuse = self.at_risk.borrow().get(&item).copied();
             client.expect_unless(excuse, present.contains(&item), "lost", item);
         }
 

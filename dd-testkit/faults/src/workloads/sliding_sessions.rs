@@ -68,7 +68,10 @@ impl Login {
             .filter(|(_, at)| {
                 *at + DELIVERY_TIME <= start && world.now() + CLOCK_TOLERANCE < *at + TTL
             })
-            .map(|(node, at)| world.separation(*node, client.node, *at))
+            .map(|(node, at)| {
+                (world.separation(*node, client.node, *at))
+                    .or_else(|| world.missed_extension(*node, *at))
+            })
             .min();
         if let Some(separation) = separation {
             let excuse = separation.or_else(|| self.wrong_clock(client, start));
