@@ -25,6 +25,9 @@ const ORPHAN_TIME: Duration = Duration::from_secs(15);
 /// Time in which a silent node leaves the registry of a static list. The idle timeout of its
 /// connections starts with the next keep-alive, and the grace period follows.
 const STATIC_UNLISTING_TIME: Duration = Duration::from_secs(16);
+/// Extra time that a deletion takes if a member has objected to it, and then waits for its turn. A
+/// member that has rejoined can suspect the owner seconds after the others do.
+const OBJECTION_TIME: Duration = Duration::from_secs(1);
 /// The longest gap that `docs/expiry.md` allows after a partition that has [leaked](crate::leaks).
 const MAX_GAP: Duration = Duration::from_secs(2);
 
@@ -157,7 +160,8 @@ impl Services {
         let members = || (0..world.size).filter(|it| *it != owner);
         let is_connected = |a| members().all(|b| world.separation(a, b, since).is_none());
         let has_trouble = !members().chain(others.clone()).all(is_connected);
-        let has_rejoined = |other: usize| world.machines[other].generation.get().1 > since;
+        let has_rejoined =
+            |other: usize| world.machines[other].generation.get().1 + OBJECTION_TIME > since;
         let excuse = (world.network.loss(since))
             .or(has_trouble.then_some("the other members are not all connected"))
             .or(members()
