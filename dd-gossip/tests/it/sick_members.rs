@@ -301,9 +301,10 @@ fn a_sync_that_stalls_later_does_not_hold_up_other_writers() {
     let mut net = cluster(&THREE);
     request_from_c(&mut net, 500);
     set(&mut net, "b", "effect", 100, None);
-    (0..6).for_each(|_| trickle_from_c(&mut net));
+    // This outlasts the buffered push, and the first attempt to request it.
+    (0..8).for_each(|_| trickle_from_c(&mut net));
     assert!(!stores(&net, "a", "effect"), "c was still sending");
-    net.run_millis(410);
+    net.run_millis(210);
     assert!(stores(&net, "a", "effect"));
 }
 
