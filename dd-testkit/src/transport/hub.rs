@@ -25,6 +25,9 @@ pub struct HubFaults {
     pub latency: Duration,
     /// The maximum of a further, random delay, which reorders packets.
     pub jitter: Duration,
+    /// The share of packets that get the whole `jitter`, while the others get none. By default, each
+    /// packet gets a random part of it.
+    pub late_percent: Option<usize>,
     /// The bandwidth of each sender. Its packets queue without limit, as in a broker.
     pub bytes_per_sec: Option<u64>,
     /// Larger packets are lost.
@@ -121,7 +124,11 @@ impl State {
             return Vec::new();
         }
         let copies = 1 + usize::from(self.rng.chance(faults.duplicate_percent));
-        let mut delay = || faults.latency + faults.jitter * self.rng.range(0, 100) as u32 / 100;
-        (0..copies).map(|_| *busy_until + delay()).collect()
+        let mut jitter = || match faults.late_percent {
+            Some(percent) => faults.jitter * u32::from(self.rng.chance(percent)),
+            None => faults.jitter * self.rng.range(0, 100) as u32 / 100,
+        };
+        let on_time = *busy_until + faults.latency;
+        (0..copies).map(|_| on_time + jitter()).collect()
     }
 }

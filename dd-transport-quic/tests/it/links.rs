@@ -11,11 +11,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::node::{Node, cluster, config, id, soon};
 
-const OUTAGE: HubFaults = HubFaults {
+pub(crate) const OUTAGE: HubFaults = HubFaults {
     loss_percent: 100,
     duplicate_percent: 0,
     latency: Duration::ZERO,
     jitter: Duration::ZERO,
+    late_percent: None,
     bytes_per_sec: None,
     max_packet: None,
 };
@@ -37,12 +38,12 @@ fn attached(hub: &Hub, address: &str, packet_size: u16) -> PacketLink {
     link
 }
 
-fn node(hub: &Hub, name: &str, packet_size: u16) -> Node {
+pub(crate) fn node(hub: &Hub, name: &str, packet_size: u16) -> Node {
     let link = attached(hub, name, packet_size);
     Node::with(identity(name, "secret"), over(link))
 }
 
-async fn connect(a: &mut Node, b: &mut Node) {
+pub(crate) async fn connect(a: &mut Node, b: &mut Node) {
     a.transport.connect(&id("b"), "b").unwrap();
     a.connected("b").await;
     b.connected("a").await;

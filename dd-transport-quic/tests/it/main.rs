@@ -21,4 +21,5 @@ mod rogue;
 mod secrets;
 mod seeds;
 mod suite;
+mod transfers;
 mod trust;

@@ -1,0 +1,67 @@
+//! The speed of large transfers on imperfect paths, on an in-memory hub and a paused clock. Links
+//! and UDP share their loss detection and congestion control.
+
+use std::time::Duration;
+
+use dd_gossip::{SendError, TransportEvent};
+use dd_testkit::{Hub, HubFaults};
+use tokio::time::Instant;
+
+use crate::links::{connect, node};
+use crate::node::{Node, id};
+
+const FRAME: usize = 50_000;
+
+/// Returns a path of 100 Mbit/s, with a round trip of 40 ms.
+fn wide_area() -> HubFaults {
+    HubFaults {
+        latency: Duration::from_millis(20),
+        bytes_per_sec: Some(12_500_000),
+        ..HubFaults::default()
+    }
+}
+
+async fn pair(hub: &Hub) -> (Node, Node) {
+    let (mut a, mut b) = (node(hub, "a", 1200), node(hub, "b", 1200));
+    connect(&mut a, &mut b).await;
+    (a, b)
+}
+
+/// Returns the seconds in which 4 MB get from `a` to `b`.
+async fn transfer(a: &mut Node, b: &mut Node) -> f64 {
+    let (start, frames) = (Instant::now(), 4_000_000 / FRAME);
+    let send = async {
+        for _ in 0..frames {
+            while let Err(error) = a.send("b", vec![7; FRAME]) {
+                assert_eq!(error, SendError::Full);
+                assert_eq!(a.event().await, TransportEvent::Writable { peer: id("b") });
+            }
+        }
+    };
+    let receive = async {
+        for _ in 0..frames {
+            assert_eq!(b.frame("a").await.len(), FRAME);
+        }
+    };
+    tokio::join!(send, receive);
+    start.elapsed().as_secs_f64()
+}
+
+async fn transfer_over(faults: HubFaults) -> f64 {
+    let (mut a, mut b) = pair(&Hub::new(faults)).await;
+    transfer(&mut a, &mut b).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_packets_hardly_slow_a_transfer_down() {
+    let in_order = transfer_over(wide_area()).await;
+    for late_ms in [2, 10] {
+        let seconds = transfer_over(HubFaults {
+            jitter: Duration::from_millis(late_ms),
+            late_percent: Some(1),
+            ..wide_area()
+        })
+        .await;
+        assert!(seconds < 1.5 * in_order, "{seconds} s, not {in_order} s");
+    }
+}
