@@ -259,6 +259,19 @@ mod slow {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn four_megabytes_arrive_within_three_seconds_despite_jitter() {
+        let (_hub, nodes) = start_with(HubFaults {
+            latency: Duration::from_millis(10),
+            jitter: Duration::from_millis(20),
+            ..HubFaults::default()
+        })
+        .await;
+        let start = tokio::time::Instant::now();
+        replicate(&nodes, 4_000_000).await;
+        assert!(start.elapsed().as_secs() < 3, "{:?}", start.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn transfers_in_all_directions_make_no_member_suspect_at_any_packet_size() {
         for packet_size in [1200, 16_384, 65_527] {
             assert_healthy_on_slow_link(packet_size, 3).await;
