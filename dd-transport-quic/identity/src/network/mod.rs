@@ -9,4 +9,4 @@ mod socket;
 pub use address::{Address, MAX_ADDRESSES, MAX_SEED_ADDRESSES, canonical, remote};
 pub use close_code::CloseCode;
 pub use connection_error::{connection_error, is_away};
-pub use socket::bind;
+pub use socket::{bind, enlarge_receive_buffer};
