@@ -8,13 +8,7 @@
 //! The congestion controller only observes the acknowledgements. Limiting its own window would also
 //! hold back probes and acknowledgements, so that two nodes that both send would wait for each other.
 
-use std::any::Any;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use quinn::Connection;
-use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
-use quinn_proto::RttEstimator;
 
 /// How long packets may queue. A probe has 1 s for its round trip, which may pass two such queues.
 const MAX_QUEUEING_DELAY: Duration = Duration::from_millis(150);
@@ -26,32 +20,10 @@ const BASE_RTT_LIFETIME: Duration = Duration::from_secs(30);
 const IDLE_TIME: Duration = Duration::from_millis(500);
 /// The initial and smallest estimate in bytes: two small packets, which are acknowledged at once.
 const MIN_CAPACITY: u64 = 2400;
-/// The initial congestion window in packets. quinn's 12 000 bytes would never admit a large one.
-const INITIAL_PACKETS: u64 = 10;
-
-/// Returns how many bytes `connection` should have in flight, or `None` if it is not on a link.
-pub(crate) fn capacity_of(connection: &Connection) -> Option<u64> {
-    let controller = connection.congestion_state().into_any();
-    Some(controller.downcast_ref::<Observed>()?.capacity.bytes())
-}
-
-/// Creates the congestion controller of each connection over a link.
-pub(super) struct ObservedCubic;
-
-impl ControllerFactory for ObservedCubic {
-    fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {
-        let mut cubic = CubicConfig::default();
-        cubic.initial_window(INITIAL_PACKETS * u64::from(mtu));
-        Box::new(Observed {
-            cubic: Arc::new(cubic).build(now, mtu),
-            capacity: Capacity::new(now),
-        })
-    }
-}
 
 /// Estimates how many bytes can be in flight without a long queue.
 #[derive(Clone, Copy, Debug)]
-struct Capacity {
+pub(crate) struct Capacity {
     /// The round-trip time without a queue, and when it was measured.
     base_rtt: Duration,
     measured_at: Instant,
@@ -64,7 +36,7 @@ struct Capacity {
 }
 
 impl Capacity {
-    fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             base_rtt: Duration::MAX,
             measured_at: now,
@@ -75,7 +47,7 @@ impl Capacity {
         }
     }
 
-    fn record_ack(&mut self, now: Instant, sent: Instant, bytes: u64) {
+    pub(crate) fn record_ack(&mut self, now: Instant, sent: Instant, bytes: u64) {
         let rtt = now - sent;
         // Nothing else was acknowledged for a while before this packet was sent.
         let was_idle = sent.saturating_duration_since(self.acked_at) > IDLE_TIME;
@@ -95,55 +67,8 @@ impl Capacity {
         }
     }
 
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.estimates.into_iter().fold(MIN_CAPACITY, u64::max)
-    }
-}
-
-struct Observed {
-    cubic: Box<dyn Controller>,
-    capacity: Capacity,
-}
-
-impl Controller for Observed {
-    fn on_sent(&mut self, now: Instant, bytes: u64, last_packet: u64) {
-        self.cubic.on_sent(now, bytes, last_packet);
-    }
-
-    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, idle: bool, rtt: &RttEstimator) {
-        self.capacity.record_ack(now, sent, bytes);
-        self.cubic.on_ack(now, sent, bytes, idle, rtt);
-    }
-
-    fn on_end_acks(&mut self, now: Instant, in_flight: u64, idle: bool, largest: Option<u64>) {
-        self.cubic.on_end_acks(now, in_flight, idle, largest);
-    }
-
-    fn on_congestion_event(&mut self, now: Instant, sent: Instant, persists: bool, lost: u64) {
-        self.cubic.on_congestion_event(now, sent, persists, lost);
-    }
-
-    fn on_mtu_update(&mut self, mtu: u16) {
-        self.cubic.on_mtu_update(mtu);
-    }
-
-    fn window(&self) -> u64 {
-        self.cubic.window()
-    }
-
-    fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self {
-            cubic: self.cubic.clone_box(),
-            capacity: self.capacity,
-        })
-    }
-
-    fn initial_window(&self) -> u64 {
-        self.cubic.initial_window()
-    }
-
-    fn into_any(self: Box<Self>) -> Box<dyn Any> {
-        self
     }
 }
 

@@ -18,8 +18,7 @@ use quinn::{MtuDiscoveryConfig, TransportConfig};
 use tokio::sync::mpsc::{self, Receiver, Sender, WeakSender};
 
 use self::addresses::AddressTable;
-use self::capacity::ObservedCubic;
-pub(crate) use self::capacity::capacity_of;
+pub(crate) use self::capacity::Capacity;
 pub(crate) use self::socket::LinkSocket;
 
 /// The other node's address, and the payload.
@@ -159,15 +158,14 @@ impl PacketLink {
         })
     }
 
-    /// Adapts quinn's packet size and congestion control to this link.
+    /// Adapts quinn's packet size to this link.
     pub(crate) fn configure(&self, config: &mut TransportConfig) {
         // If large packets vanish, quinn falls back to 1200 bytes and later probes again.
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(self.packet_size());
         config
             .initial_mtu(self.packet_size())
-            .mtu_discovery_config(Some(discovery))
-            .congestion_controller_factory(Arc::new(ObservedCubic));
+            .mtu_discovery_config(Some(discovery));
     }
 
     /// Returns the socket address under which quinn knows `address`.

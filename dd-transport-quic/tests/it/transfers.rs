@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dd_gossip::{SendError, TransportEvent};
 use dd_testkit::{Hub, HubFaults};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::links::{connect, node};
+use crate::links::{OUTAGE, connect, node};
 use crate::node::{Node, id};
 
 const FRAME: usize = 50_000;
@@ -63,5 +63,27 @@ async fn late_packets_hardly_slow_a_transfer_down() {
         })
         .await;
         assert!(seconds < 1.5 * in_order, "{seconds} s, not {in_order} s");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_on_an_idle_connection_does_not_slow_the_next_transfer_down() {
+    let without_loss = transfer_over(wide_area()).await;
+    // The longer outage counts as persistent congestion.
+    for outage_ms in [1, 3000] {
+        let hub = Hub::new(wide_area());
+        let (mut a, mut b) = pair(&hub).await;
+        sleep(Duration::from_secs(2)).await;
+        hub.set_faults(OUTAGE);
+        a.send("b", "lost at first").unwrap();
+        sleep(Duration::from_millis(outage_ms)).await;
+        hub.set_faults(wide_area());
+        b.frame("a").await;
+        sleep(Duration::from_millis(500)).await;
+        let seconds = transfer(&mut a, &mut b).await;
+        assert!(
+            seconds < 1.2 * without_loss,
+            "{seconds} s, not {without_loss} s"
+        );
     }
 }
