@@ -13,6 +13,7 @@ mod flow;
 mod hostile;
 mod late_replies;
 mod links;
+mod migration;
 mod node;
 mod pairs;
 mod public_paths;
