@@ -27,7 +27,8 @@ impl Diagnosis<'_> {
             }
             PrimaryOutage::Unconfirmed => {
                 "More than half of the nodes need a disk that is neither full nor stalled. If the \
-                 disks work, the nodes are overloaded, or busy with a very large command"
+                 disks work, the nodes are overloaded, or busy with a very large command. Or the \
+                 network drops batches of UDP packets: try --no-segmentation-offload"
             }
             PrimaryOutage::Unreachable(_)
                 if self.status.certificate == Some(CertificateState::Over) =>
