@@ -15,11 +15,11 @@ use tokio::time::{sleep, timeout};
 use crate::node::{Node, agree, cluster_id, id, problems_of, soon, until};
 use crate::warnings::Warnings;
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
+pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
 const STARTS: Key<PnCounter> = Key::new("starts");
 
-fn config(name: &str) -> ClusterConfig {
+pub(crate) fn config(name: &str) -> ClusterConfig {
     let identity = Identity::dev(&cluster_id(), &id(name), "secret").unwrap();
     let config = ClusterConfig::new(([127, 0, 0, 1], 0).into());
     config
@@ -27,7 +27,7 @@ fn config(name: &str) -> ClusterConfig {
         .nodes(3)
 }
 
-fn over(hub: &Hub, name: &str, host: &str) -> ClusterConfig {
+pub(crate) fn over(hub: &Hub, name: &str, host: &str) -> ClusterConfig {
     let (link, outgoing, incoming) = PacketLink::new(format!("{name}@{host}"));
     hub.attach(link.address(), outgoing, incoming);
     seeded(name, link)
@@ -38,7 +38,7 @@ fn seeded(name: &str, link: PacketLink) -> ClusterConfig {
     seeds.fold(config(name).over(link), ClusterConfig::seed)
 }
 
-async fn start_all(config: impl Fn(&str) -> ClusterConfig) -> Vec<Node> {
+pub(crate) async fn start_all(config: impl Fn(&str) -> ClusterConfig) -> Vec<Node> {
     let start = |name| {
         let joining = Cluster::join_or_bootstrap(config(name));
         async {
@@ -50,14 +50,14 @@ async fn start_all(config: impl Fn(&str) -> ClusterConfig) -> Vec<Node> {
     soon(join_all(NAMES.map(start))).await
 }
 
-async fn start_with(faults: HubFaults) -> (Hub, Vec<Node>) {
+pub(crate) async fn start_with(faults: HubFaults) -> (Hub, Vec<Node>) {
     let hub = Hub::new(faults);
     let nodes = start_all(|name| over(&hub, name, "host")).await;
     (hub, nodes)
 }
 
 /// Writes a value of `bytes` bytes on the first node, and waits until all nodes have it.
-async fn replicate(nodes: &[Node], bytes: usize) {
+pub(crate) async fn replicate(nodes: &[Node], bytes: usize) {
     let text = "x".repeat(bytes);
     nodes[0].store.update(&TEXT, |it| it.set(&text)).unwrap();
     for node in nodes {
@@ -73,7 +73,7 @@ async fn replicate(nodes: &[Node], bytes: usize) {
 }
 
 /// Counts a start on one node, checks the count on all, and stops them.
-async fn count_start(nodes: Vec<Node>, expected: i128) {
+pub(crate) async fn count_start(nodes: Vec<Node>, expected: i128) {
     nodes[0].store.update(&STARTS, |it| it.add(1)).unwrap();
     soon(nodes[0].store.confirmed(Consistency::All))
         .await
@@ -243,6 +243,14 @@ async fn settings_that_do_not_suit_a_link_are_refused() {
     assert!(error.contains("without spaces"), "{error}");
 }
 
+pub(crate) fn copy_files(from: &Path, to: &Path) {
+    std::fs::create_dir(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+    }
+}
+
 mod slow {
     use super::*;
 
@@ -381,13 +389,5 @@ mod slow {
         let clone = over(&hub, "a", "clone").data(path.join("clone"));
         let error = Cluster::join_or_bootstrap(clone).await.unwrap_err();
         assert!(matches!(error, JoinError::Copied { .. }), "{error}");
-    }
-
-    fn copy_files(from: &Path, to: &Path) {
-        std::fs::create_dir(to).unwrap();
-        for entry in std::fs::read_dir(from).unwrap() {
-            let entry = entry.unwrap();
-            std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
-        }
     }
 }

@@ -1,11 +1,10 @@
 //! Carries the packets of a link through an MQTT broker.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dd_extension::transport::PacketLink;
 use rumqttc::{AsyncClient, Event, MqttOptions, Packet, QoS, SubscribeReasonCode};
-use tokio::sync::Notify;
+use tokio::sync::watch;
 
 /// Maximum size of an MQTT message in bytes, well above the largest packet.
 const MAX_MESSAGE: usize = 1024 * 1024;
@@ -26,11 +25,14 @@ pub(crate) async fn mqtt_link(
     let (client, mut events) = AsyncClient::new(options, 2);
     events.network_options.set_tcp_nodelay(true);
 
+    let (subscribed, mut is_subscribed) = watch::channel(false);
+    let is_connected = is_subscribed.clone();
     let (publisher, own) = (client.clone(), address.to_owned());
     tokio::spawn(async move {
         while let Some((to, packet)) = outgoing.recv().await {
-            // QUIC answers any sender, and a wildcard in a topic would end the connection.
-            if is_topic_level(&to) {
+            // Queued packets would be stale after an outage, and delay the new ones. QUIC answers
+            // any sender, and a wildcard in a topic would end the connection.
+            if *is_connected.borrow() && is_topic_level(&to) {
                 let topic = format!("shop/{to}/{own}");
                 let sent = publisher.publish_bytes(topic, QoS::AtMostOnce, false, packet);
                 let Ok(()) = sent.await else { break };
@@ -38,8 +40,6 @@ pub(crate) async fn mqtt_link(
         }
     });
     let inbox = format!("shop/{address}/+");
-    let subscribed = Arc::new(Notify::new());
-    let notify = Arc::clone(&subscribed);
     tokio::spawn(async move {
         while !incoming.is_closed() {
             match events.poll().await {
@@ -49,7 +49,7 @@ pub(crate) async fn mqtt_link(
                     tokio::spawn(async move { client.subscribe(inbox, QoS::AtMostOnce).await });
                 }
                 Ok(Event::Incoming(Packet::SubAck(ack))) => match ack.return_codes[..] {
-                    [SubscribeReasonCode::Success(_)] => notify.notify_one(),
+                    [SubscribeReasonCode::Success(_)] => _ = subscribed.send_replace(true),
                     _ => eprintln!("the broker does not let this node subscribe to {inbox}"),
                 },
                 Ok(Event::Incoming(Packet::Publish(message))) => {
@@ -59,13 +59,15 @@ pub(crate) async fn mqtt_link(
                 }
                 Ok(_) => {}
                 Err(error) => {
+                    subscribed.send_replace(false);
                     eprintln!("reconnecting to the broker: {error}");
                     tokio::time::sleep(Duration::from_millis(500)).await;
                 }
             }
         }
     });
-    subscribed.notified().await;
+    // This only fails if the link has been dropped, but we still hold it.
+    let _ = is_subscribed.wait_for(|it| *it).await;
     link
 }
 
