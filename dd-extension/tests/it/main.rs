@@ -30,6 +30,7 @@ mod keys;
 mod large_transfers;
 mod leaving;
 mod lifecycle;
+mod link_group;
 mod link_handshakes;
 mod links;
 mod majorities;

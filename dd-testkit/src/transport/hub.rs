@@ -47,6 +47,9 @@ struct State {
 }
 
 impl Hub {
+    /// The group address, whose packets reach all links.
+    pub const GROUP: &str = "all";
+
     /// Creates a hub without links.
     pub fn new(faults: HubFaults) -> Self {
         Self(Arc::new(Mutex::new(State {
@@ -101,12 +104,15 @@ impl Hub {
         });
     }
 
-    /// Passes `packet` to the link at `to`, if there is one, as if it came from `from`.
+    /// Passes `packet` to the links at `to`, as if it came from `from`.
     pub async fn deliver(&self, from: String, to: &str, packet: Bytes) {
-        let inbox = self.0.lock().inboxes.get(to).cloned();
-        if let Some(inbox) = inbox {
+        let inboxes: Vec<_> = match to {
+            Self::GROUP => self.0.lock().inboxes.values().cloned().collect(),
+            _ => self.0.lock().inboxes.get(to).cloned().into_iter().collect(),
+        };
+        for inbox in inboxes {
             // This only fails if the link has been dropped.
-            let _ = inbox.send((from, packet)).await;
+            let _ = inbox.send((from.clone(), packet.clone())).await;
         }
     }
 }

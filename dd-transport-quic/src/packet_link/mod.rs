@@ -6,6 +6,7 @@
 
 mod addresses;
 mod capacity;
+mod group;
 mod socket;
 
 use std::fmt;
@@ -19,6 +20,8 @@ use tokio::sync::mpsc::{self, Receiver, Sender, WeakSender};
 
 use self::addresses::AddressTable;
 pub(crate) use self::capacity::Capacity;
+use self::group::Group;
+pub(crate) use self::group::Lookup;
 pub(crate) use self::socket::LinkSocket;
 
 /// The other node's address, and the payload.
@@ -52,7 +55,8 @@ const ADDRESS_RULE: &str = "must have 1 to 260 bytes, without spaces or control 
 /// * pass each received message to `incoming` as `(from, packet)`,
 /// * validate `to` before it builds a topic or path from it, because QUIC answers whatever sender a
 ///   message claims,
-/// * reconnect by itself, and drop a packet rather than wait for one node.
+/// * reconnect by itself, and drop the packets until it has,
+/// * drop a packet rather than wait for one node.
 ///
 /// `outgoing` ends when all clones of the link, and the transport that uses it, have been dropped.
 /// Clones refer to the same link, which serves one transport at a time.
@@ -89,6 +93,7 @@ struct Inner {
     /// Shows whether the pump still has its end of `incoming`.
     pump: WeakSender<Packet>,
     addresses: Mutex<AddressTable>,
+    group: Mutex<Option<Group>>,
 }
 
 #[expect(clippy::type_complexity, reason = "an alias would be one more name")]
@@ -122,6 +127,7 @@ impl PacketLink {
             incoming: Mutex::new(Some(incoming)),
             pump: received.downgrade(),
             addresses: Mutex::default(),
+            group: Mutex::default(),
         };
         (Self(Arc::new(inner)), to_send, received)
     }
@@ -142,6 +148,11 @@ impl PacketLink {
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         ConfigError::unless(is_address(self.address()), "link address", ADDRESS_RULE)?;
+        if let Some(Group { address, .. }) = &*lock(&self.0.group) {
+            ConfigError::unless(is_address(address), "group address", ADDRESS_RULE)?;
+            let rule = "must differ from the link's own address";
+            ConfigError::unless(address != self.address(), "group address", rule)?;
+        }
         let fits = (MIN_PACKET_SIZE..=MAX_PACKET_SIZE).contains(&self.packet_size());
         ConfigError::unless(fits, "packet_size", "must be between 1200 and 65527")?;
         let rule = "has lost one of its channels; keep the task that carries its packets running";

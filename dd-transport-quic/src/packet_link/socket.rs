@@ -99,6 +99,7 @@ impl AsyncUdpSocket for LinkSocket {
             if let Some(buffer) = buffers[0].get_mut(..packet.len())
                 && !packet.is_empty()
                 && is_address(&from)
+                && !self.link.handle_group_packet(&from, &packet)
             {
                 buffer.copy_from_slice(&packet);
                 meta[0].addr = self.link.stand_in(&from);

@@ -21,18 +21,18 @@ pub(crate) const OUTAGE: HubFaults = HubFaults {
     max_packet: None,
 };
 
-fn over(link: PacketLink) -> QuicConfig {
+pub(crate) fn over(link: PacketLink) -> QuicConfig {
     let mut config = config();
     config.link = Some(link);
     config
 }
 
-fn identity(name: &str, secret: &str) -> Identity {
+pub(crate) fn identity(name: &str, secret: &str) -> Identity {
     let identity = Identity::dev(&cluster(), &id(name), secret).unwrap();
     identity.allow_dev_beyond_loopback()
 }
 
-fn attached(hub: &Hub, address: &str, packet_size: u16) -> PacketLink {
+pub(crate) fn attached(hub: &Hub, address: &str, packet_size: u16) -> PacketLink {
     let (link, outgoing, incoming) = PacketLink::with_packet_size(address, packet_size);
     hub.attach(address, outgoing, incoming);
     link

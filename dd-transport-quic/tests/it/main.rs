@@ -10,6 +10,7 @@ mod connections;
 mod dates;
 mod enrolment;
 mod flow;
+mod group;
 mod hostile;
 mod late_replies;
 mod links;
