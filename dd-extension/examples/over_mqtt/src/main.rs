@@ -4,11 +4,14 @@
 //! same `CLUSTER_SECRET`, such as the output of `openssl rand -hex 32`:
 //!
 //! ```sh
-//! cargo run -p over-mqtt --example over_mqtt -- a /tmp/shop 127.0.0.1:1883 {a,b,c}@$(hostname)
+//! cargo run -p over-mqtt --example over_mqtt -- a /tmp/shop 127.0.0.1:1883 3
 //! ```
 //!
-//! Then type `set BYTES` to write a value of that size, `get` to read it, or `problems`.
-//! `cargo xtask broker` checks this program through restarts of the broker and of all nodes.
+//! The last argument is the number of nodes. They find each other at a group address, so their names
+//! may change. Addresses such as `a@host-1` can follow as further seeds, or replace that number.
+//!
+//! Then type `set BYTES` to write a value of that size, `get` to read it, `problems` or `leave`.
+//! `cargo xtask broker` checks this program through restarts and a rollout under new names.
 
 mod pump;
 
@@ -22,24 +25,28 @@ use dd_extension::{
 };
 use tokio::task::spawn_blocking;
 
-use crate::pump::{is_topic_level, mqtt_link};
+use crate::pump::{CLUSTER, GROUP, is_topic_level, mqtt_link};
 
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
 /// Large packets save CPU time, because the client and the broker work per message.
 const PACKET_SIZE: u16 = 16_384;
-const USAGE: &str = "usage: over_mqtt NAME DIRECTORY BROKER_HOST:PORT NAME@HOST...";
+const USAGE: &str = "usage: over_mqtt NAME DIRECTORY BROKER_HOST:PORT NODES [NAME@HOST]...";
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [name, directory, broker, seeds @ ..] = &args[..] else {
+    let [name, directory, broker, first, rest @ ..] = &args[..] else {
         return Err(Error::other(USAGE));
+    };
+    let (nodes, seeds) = match first.parse() {
+        Ok(nodes) => (nodes, rest),
+        Err(_) => (1 + rest.len(), &args[3..]),
     };
     let (host, port) = broker.rsplit_once(':').ok_or(Error::other(USAGE))?;
     let port = port.parse().map_err(|_| Error::other(USAGE))?;
     let secret = std::env::var("CLUSTER_SECRET")
         .map_err(|_| Error::other("set CLUSTER_SECRET to the output of `openssl rand -hex 32`"))?;
-    let secret = SharedSecret::new(&"shop".parse()?, &[secret])?;
+    let secret = SharedSecret::new(&CLUSTER.parse()?, &[secret])?;
     // With the host name in it, a clone of this machine gets another address, and is detected.
     let address = format!("{name}@{}", host_name()?);
     if let Some(bad) = seeds
@@ -55,11 +62,15 @@ async fn main() -> Result<(), Error> {
     let mut config = ClusterConfig::new("0.0.0.0:0".parse()?)
         .over(mqtt_link(&address, PACKET_SIZE, host, port).await)
         .secret(secret, name.parse()?)
-        .nodes(seeds.len())
+        .nodes(nodes)
         .bootstrap_with_all()
         .data(Path::new(directory).join(name));
     for seed in seeds {
         config = config.seed(seed);
+    }
+    // The group only leads to other nodes.
+    if nodes > 1 {
+        config = config.seed(GROUP);
     }
     // This prints what the node is waiting for, such as a peer that refuses its secret.
     let (progress, mut waiting) = tokio::sync::watch::channel(String::new());
@@ -76,7 +87,7 @@ async fn main() -> Result<(), Error> {
 
     let read_line = || std::io::stdin().lines().next().transpose();
     while let Some(line) = spawn_blocking(read_line).await.map_err(Error::other)?? {
-        match run(&store, &line).await {
+        match run(&cluster, &store, &line).await {
             Ok(reply) => println!("{reply}"),
             Err(error) => println!("error: {error}"),
         }
@@ -84,7 +95,7 @@ async fn main() -> Result<(), Error> {
     Ok(dd.stop().await?)
 }
 
-async fn run(store: &Store, command: &str) -> Result<String, Error> {
+async fn run(cluster: &Cluster, store: &Store, command: &str) -> Result<String, Error> {
     match command.split_whitespace().collect::<Vec<_>>()[..] {
         ["set", bytes] => {
             let bytes: u32 = bytes.parse().map_err(Error::other)?;
@@ -102,7 +113,13 @@ async fn run(store: &Store, command: &str) -> Result<String, Error> {
             let problems: Vec<_> = store.problems()?.iter().map(ToString::to_string).collect();
             Ok(format!("problems: {problems:?}"))
         }
-        _ => Err(Error::other("type `set BYTES`, `get` or `problems`")),
+        ["leave"] => {
+            cluster.try_leave(store).await?;
+            Ok("left".to_owned())
+        }
+        _ => Err(Error::other(
+            "type `set BYTES`, `get`, `problems` or `leave`",
+        )),
     }
 }
 

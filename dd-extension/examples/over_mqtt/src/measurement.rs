@@ -12,7 +12,7 @@ use dd_testkit::{Hub, HubFaults, free_address};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
-use crate::pump::mqtt_link;
+use crate::pump::{CLUSTER, mqtt_link};
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
 const SECRET: &str = "0f4c1d7a9be25836c07d41fa92e3b65d18a0c9e7f3425b6d8e91a07c4d2f5b38";
@@ -91,7 +91,7 @@ impl Nodes {
         });
         let mut joins = JoinSet::new();
         for ((name, socket), address) in ["a", "b", "c"].iter().zip(sockets).zip(&addresses) {
-            let secret = SharedSecret::new(&"shop".parse()?, &[SECRET])?;
+            let secret = SharedSecret::new(&CLUSTER.parse()?, &[SECRET])?;
             let config = ClusterConfig::new(socket).secret(secret, name.parse()?);
             let config = addresses.iter().fold(config.nodes(3), ClusterConfig::seed);
             joins.spawn(Cluster::join_or_bootstrap(match network {

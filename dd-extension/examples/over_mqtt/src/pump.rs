@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use dd_extension::transport::PacketLink;
-use rumqttc::{AsyncClient, Event, MqttOptions, Packet, QoS, SubscribeReasonCode};
+use rumqttc::SubscribeReasonCode::Success;
+use rumqttc::{AsyncClient, Event, MqttOptions, Packet, QoS, SubscribeFilter};
 use tokio::sync::watch;
 
+pub(crate) const CLUSTER: &str = "shop";
+/// The address at which all nodes listen, in addition to their own.
+pub(crate) const GROUP: &str = "all";
 /// Maximum size of an MQTT message in bytes, well above the largest packet.
 const MAX_MESSAGE: usize = 1024 * 1024;
 
@@ -33,24 +37,26 @@ pub(crate) async fn mqtt_link(
             // Queued packets would be stale after an outage, and delay the new ones. QUIC answers
             // any sender, and a wildcard in a topic would end the connection.
             if *is_connected.borrow() && is_topic_level(&to) {
-                let topic = format!("shop/{to}/{own}");
+                let topic = format!("{CLUSTER}/{to}/{own}");
                 let sent = publisher.publish_bytes(topic, QoS::AtMostOnce, false, packet);
                 let Ok(()) = sent.await else { break };
             }
         }
     });
-    let inbox = format!("shop/{address}/+");
+    let topics = [address, GROUP].map(|to| format!("{CLUSTER}/{to}/+"));
     tokio::spawn(async move {
         while !incoming.is_closed() {
             match events.poll().await {
                 Ok(Event::Incoming(Packet::ConnAck(_))) => {
                     // Another task waits for room in the client's queue, which this one empties.
-                    let (client, inbox) = (client.clone(), inbox.clone());
-                    tokio::spawn(async move { client.subscribe(inbox, QoS::AtMostOnce).await });
+                    let client = client.clone();
+                    let filter = |topic| SubscribeFilter::new(topic, QoS::AtMostOnce);
+                    let filters = topics.clone().map(filter);
+                    tokio::spawn(async move { client.subscribe_many(filters).await });
                 }
                 Ok(Event::Incoming(Packet::SubAck(ack))) => match ack.return_codes[..] {
-                    [SubscribeReasonCode::Success(_)] => _ = subscribed.send_replace(true),
-                    _ => eprintln!("the broker does not let this node subscribe to {inbox}"),
+                    [Success(_), Success(_)] => _ = subscribed.send_replace(true),
+                    _ => eprintln!("the broker does not let this node subscribe to {topics:?}"),
                 },
                 Ok(Event::Incoming(Packet::Publish(message))) => {
                     let from = message.topic.rsplit('/').next().unwrap_or_default();
@@ -68,7 +74,7 @@ pub(crate) async fn mqtt_link(
     });
     // This only fails if the link has been dropped, but we still hold it.
     let _ = is_subscribed.wait_for(|it| *it).await;
-    link
+    link.with_group(GROUP)
 }
 
 /// Returns true if `address` can be one level of a topic.

@@ -27,7 +27,8 @@ const COMMIT_TIME: Duration = Duration::from_secs(3);
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Check the `over_mqtt` example through restarts, a large value, a clone and a wrong secret
+/// Check the `over_mqtt` example through restarts, a large value, a clone, a wrong secret and a
+/// rollout under new names
 #[derive(Debug, Args)]
 pub(crate) struct Broker {
     /// The compiled example [default: build it]
@@ -87,7 +88,8 @@ impl Broker {
             let problems = ask(&mut nodes[0], "problems")?;
             ensure!(problems.contains("d@host-d was refused"), "{problems}");
             replicate(&mut nodes, 3)
-        })
+        })?;
+        step("a rollout under new names", || setup.roll_out(&mut nodes))
     }
 }
 
@@ -119,7 +121,7 @@ impl Setup {
             .arg(name)
             .arg(self.directory.path().join(directory))
             .arg(format!("127.0.0.1:{}", self.port))
-            .args(NODES.map(|node| format!("{node}@host-{node}")))
+            .arg(NODES.len().to_string())
             .env("HOSTNAME", host)
             .env("CLUSTER_SECRET", secret);
         command
@@ -138,6 +140,22 @@ impl Setup {
             .iter_mut()
             .try_for_each(|node| await_line(node, "ready"))?;
         Ok(nodes)
+    }
+
+    /// Replaces each of `nodes` twice, with a node that has a new name, address and directory.
+    fn roll_out(&self, nodes: &mut Vec<Process>) -> Result<()> {
+        for number in 0..2 * NODES.len() {
+            let (name, bytes) = (format!("pod-{number}"), 100 + number);
+            replicate(nodes, bytes)?;
+            let mut new = self.start(&name, &name, "data", SECRET)?;
+            await_line(&mut new, "ready")?;
+            nodes.push(new);
+            let mut old = nodes.remove(0);
+            retry("a leave", || Ok(ask(&mut old, "leave")? == "left"))?;
+            old.kill()?;
+            await_value(nodes, bytes)?;
+        }
+        Ok(())
     }
 
     /// Starts a copy of the running node `a` under another host name.
