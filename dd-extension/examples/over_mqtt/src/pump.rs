@@ -22,7 +22,7 @@ pub(crate) async fn mqtt_link(
     port: u16,
 ) -> PacketLink {
     let (link, mut outgoing, incoming) = PacketLink::with_packet_size(address, packet_size);
-    let mut options = MqttOptions::new(address, host, port);
+    let mut options = MqttOptions::new(client_id(address), host, port);
     // A message above this limit would end the connection, and anyone can publish one.
     options.set_max_packet_size(MAX_MESSAGE, MAX_MESSAGE);
     options.set_keep_alive(Duration::from_secs(5));
@@ -67,7 +67,8 @@ pub(crate) async fn mqtt_link(
                 Err(error) => {
                     subscribed.send_replace(false);
                     eprintln!("reconnecting to the broker: {error}");
-                    tokio::time::sleep(Duration::from_millis(500)).await;
+                    // Hosted brokers limit the rate of connections.
+                    tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             }
         }
@@ -75,6 +76,14 @@ pub(crate) async fn mqtt_link(
     // This only fails if the link has been dropped, but we still hold it.
     let _ = is_subscribed.wait_for(|it| *it).await;
     link.with_group(GROUP)
+}
+
+/// Returns an ID that is unique to this node, because a broker closes the older of two connections
+/// with one ID. Brokers need only accept up to 23 letters and digits, so this is an FNV-1a hash.
+fn client_id(address: &str) -> String {
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let name = format!("{CLUSTER}/{address}");
+    format!("dd{:016x}", name.bytes().fold(0xcbf2_9ce4_8422_2325, mix))
 }
 
 /// Returns true if `address` can be one level of a topic.
