@@ -32,6 +32,7 @@ mod leaving;
 mod lifecycle;
 mod link_group;
 mod link_handshakes;
+mod link_limits;
 mod links;
 mod majorities;
 mod member_notes;

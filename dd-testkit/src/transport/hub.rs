@@ -44,6 +44,7 @@ struct State {
     rng: Rng,
     inboxes: BTreeMap<String, Sender<Packet>>,
     bytes: u64,
+    packets: u64,
 }
 
 impl Hub {
@@ -57,6 +58,7 @@ impl Hub {
             rng: Rng::new(1),
             inboxes: BTreeMap::new(),
             bytes: 0,
+            packets: 0,
         })))
     }
 
@@ -68,6 +70,11 @@ impl Hub {
     /// Returns the total size of the packets that were sent.
     pub fn bytes(&self) -> u64 {
         self.0.lock().bytes
+    }
+
+    /// Returns the number of packets that were sent.
+    pub fn packets(&self) -> u64 {
+        self.0.lock().packets
     }
 
     /// Starts to carry the packets of the link at `address`, in place of any earlier one.
@@ -122,6 +129,7 @@ impl State {
     fn arrivals(&mut self, length: usize, busy_until: &mut Instant) -> Vec<Instant> {
         let faults = self.faults;
         self.bytes += length as u64;
+        self.packets += 1;
         let seconds = faults.bytes_per_sec.map(|rate| length as f64 / rate as f64);
         *busy_until = Instant::now().max(*busy_until);
         *busy_until += Duration::from_secs_f64(seconds.unwrap_or(0.0));
