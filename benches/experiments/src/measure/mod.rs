@@ -26,6 +26,8 @@ mod threads;
 mod throttle;
 mod times;
 mod traffic;
+#[cfg(target_os = "linux")]
+mod transfers;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -67,6 +69,8 @@ enum Which {
     Budget(budget::Budget),
     Throttle(throttle::Throttle),
     Scale(scale::Scale),
+    #[cfg(target_os = "linux")]
+    Transfers(transfers::Transfers),
 }
 
 impl Experiment {
@@ -90,6 +94,8 @@ impl Experiment {
             Which::Budget(budget) => ("budget", budget.run(output)),
             Which::Throttle(throttle) => ("throttle", throttle.run(output)),
             Which::Scale(scale) => ("scale", scale.run(output)),
+            #[cfg(target_os = "linux")]
+            Which::Transfers(transfers) => ("transfers", transfers.run(output)),
         };
         report?.finish(name)
     }

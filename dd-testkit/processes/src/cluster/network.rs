@@ -82,6 +82,11 @@ impl Network {
         Ipv4Addr::new(10, 77, high, low)
     }
 
+    /// Runs a batch of `ip` commands on host `at`, one per line.
+    pub fn configure(&self, at: usize, lines: &str) -> Result<()> {
+        ip(Some(&self.name(at)), lines)
+    }
+
     /// Takes the link of host `at` down, or brings it back up.
     pub fn cut(&self, at: usize, is_cut: bool) -> Result<()> {
         let state = if is_cut { "down" } else { "up" };
