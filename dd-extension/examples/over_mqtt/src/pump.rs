@@ -54,10 +54,13 @@ pub(crate) async fn mqtt_link(
                     let filters = topics.clone().map(filter);
                     tokio::spawn(async move { client.subscribe_many(filters).await });
                 }
-                Ok(Event::Incoming(Packet::SubAck(ack))) => match ack.return_codes[..] {
-                    [Success(_), Success(_)] => _ = subscribed.send_replace(true),
-                    _ => eprintln!("the broker does not let this node subscribe to {topics:?}"),
-                },
+                Ok(Event::Incoming(Packet::SubAck(ack))) => {
+                    // Without the group, a node can still use other seeds.
+                    subscribed.send_replace(matches!(ack.return_codes[..], [Success(_), ..]));
+                    if !matches!(ack.return_codes[..], [Success(_), Success(_)]) {
+                        eprintln!("the broker must let this node subscribe to {topics:?}");
+                    }
+                }
                 Ok(Event::Incoming(Packet::Publish(message))) => {
                     let from = message.topic.rsplit('/').next().unwrap_or_default();
                     let received = incoming.send((from.to_owned(), message.payload));
