@@ -1,4 +1,4 @@
-//! Handshakes over a packet link: many must not fill a slow link, and a lone one is retried soon.
+//! Handshakes over a packet link: many must not fill a slow link, but probes are retried soon.
 
 use std::time::Duration;
 
@@ -47,6 +47,10 @@ async fn a_bootstrap_notices_a_cluster_although_its_first_tries_are_lost() {
         let _first = Node::start(first.unwrap(), StoreConfig::default()).await;
         let second = |name| lossy(&hub, name, name, 5, is_inbound).seed("a@host");
 
+        // This node hears no answer, so its handshake stays open meanwhile.
+        let deaf = lossy(&hub, "deaf", "deaf", usize::MAX, true).seed("a@host");
+        tokio::spawn(Cluster::join(deaf));
+        sleep(Duration::from_millis(10)).await;
         let error = Cluster::bootstrap(second("b")).await.unwrap_err();
         assert!(matches!(error, JoinError::Exists { .. }), "{error}");
         sleep(Duration::from_secs(10)).await;
