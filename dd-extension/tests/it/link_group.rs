@@ -111,6 +111,20 @@ mod slow {
     }
 
     #[tokio::test]
+    async fn a_clone_looks_for_its_original_although_only_strangers_answer_at_the_group() {
+        let directory = tempfile::tempdir().unwrap();
+        let (hub, path) = (Hub::new(HubFaults::default()), directory.path());
+        let original = |name: &str| over(&hub, name, "host").data(path.join(name));
+        count_start(start_all(original).await, 1).await;
+        copy_files(&path.join("a"), &path.join("clone"));
+        let _originals = start_all(original).await;
+        let _stranger = tokio::spawn(Cluster::join(pod(&hub, "stranger", "host")));
+        let clone = pod(&hub, "a", "clone").seed("a@clone");
+        let joined = Cluster::join_or_bootstrap(clone.data(path.join("clone"))).await;
+        assert!(matches!(joined, Err(JoinError::Copied { .. })));
+    }
+
+    #[tokio::test]
     async fn moved_nodes_meet_at_the_group_and_a_clone_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let (hub, path) = (Hub::new(HubFaults::default()), directory.path());
