@@ -17,7 +17,7 @@ use crate::warnings::Warnings;
 
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
-const STARTS: Key<PnCounter> = Key::new("starts");
+pub(crate) const STARTS: Key<PnCounter> = Key::new("starts");
 
 pub(crate) fn config(name: &str) -> ClusterConfig {
     let identity = Identity::dev(&cluster_id(), &id(name), "secret").unwrap();

@@ -60,6 +60,7 @@ mod scripted;
 mod set_aside;
 mod stale_disks;
 mod status;
+mod stranded_writes;
 mod streams;
 mod subscriptions;
 mod synchronous;

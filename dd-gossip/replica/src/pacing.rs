@@ -59,6 +59,21 @@ impl Replica {
         self.core.has_received_all(node)
     }
 
+    /// Returns how many events of this incarnation another member is known to have, without a gap,
+    /// or `None` if there is no other member. The frames that were sent to a peer count if
+    /// `is_delivered` accepts it. This has no stable API.
+    #[doc(hidden)]
+    pub fn events_on_members(&self, is_delivered: impl Fn(&NodeId) -> bool) -> Option<u64> {
+        let (own, written) = (self.core.config.replica, self.events_written());
+        let members = self.core.peers.values().filter(|peer| peer.member);
+        let events = members.map(|peer| match &peer.process {
+            Some(process) if is_delivered(&peer.node) && process.was_sent(own, written) => written,
+            Some(process) => process.known.prefix(own),
+            None => (peer.last_context.get(own)).map_or(0, |seqs| seqs.next_missing(1) - 1),
+        });
+        events.max().filter(|_| !self.is_reader())
+    }
+
     /// Replaces the default limits, also after a reset. This has no stable API.
     #[doc(hidden)]
     pub fn set_backlog_limits(&mut self, limits: BacklogLimits) {

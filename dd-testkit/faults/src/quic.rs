@@ -169,6 +169,10 @@ impl Transport for Observed {
             .unwrap_or(Poll::Ready(()))
     }
 
+    fn has_delivered(&self, peer: &NodeId) -> bool {
+        self.with(|it| it.has_delivered(peer)).unwrap_or(false)
+    }
+
     fn stats(&self) -> TransportStats {
         self.with(|it| it.stats()).unwrap_or_default()
     }

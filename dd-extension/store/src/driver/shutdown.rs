@@ -44,9 +44,49 @@ pub enum StopError {
     Panicked,
 }
 
+/// What the members had when this node left. They accept no later writes.
+#[derive(Clone, Copy)]
+pub(super) struct Left {
+    /// See [`Replica::events_on_members`].
+    events_on_members: Option<u64>,
+}
+
 impl Driver {
+    /// Leaves if the node is to, and shuts down. Warns if its latest writes may be lost. That is no
+    /// error, because it also happens to the last node of a cluster that is stopped on purpose.
+    pub(super) async fn stop(mut self) -> Result<(), StopError> {
+        let store = Arc::clone(&self.store);
+        // The shutdown writes too, but the peers can do without those writes.
+        let written = store.replica.write(|it| it.events_written()).await;
+        if self.network.take_leave_request() {
+            let _permit = store.replica.permit().await;
+            self.begin_leave(store.now());
+        }
+        if self.leave_by.is_some() {
+            self.leave().await;
+        }
+        let result = self.shut_down().await;
+        let kept = match self.left {
+            Some(left) => left.events_on_members,
+            // The node sends the rest when it returns.
+            None if store.disk.is_some() => None,
+            None => {
+                let _permit = store.replica.permit().await;
+                let transport = self.network.transport();
+                let replica = store.replica.blocking_read();
+                replica.events_on_members(|peer| transport.has_delivered(peer))
+            }
+        };
+        let stranded = kept.map_or(0, |kept| written.saturating_sub(kept));
+        if stranded > 0 {
+            log!(warn, node = %store.node, events = stranded, "no other member is known to have this node's latest writes, so they may be lost");
+        }
+        log!(info, node = %store.node, clean = result.is_ok() && stranded == 0, "store stopped");
+        result
+    }
+
     /// Flushes the latest writes to peers and closes the transport.
-    pub(super) async fn shut_down(&mut self) -> Result<(), StopError> {
+    async fn shut_down(&mut self) -> Result<(), StopError> {
         self.store.backpressure.open();
         // Wake pending barriers so that they see that the store has stopped.
         self.store.progress.notify_waiters();
@@ -101,6 +141,9 @@ impl Driver {
         if permits > 0 {
             log!(warn, node = %self.store.node, permits, "leaving with open permits; the other nodes treat this node as removed");
         }
+        let on_members = |replica: &Replica| replica.events_on_members(|_| false);
+        let events_on_members = self.store.replica.read(on_members).await;
+        self.left.get_or_insert(Left { events_on_members });
         self.leave_by = None;
         self.network.leave(permits > 0);
     }
