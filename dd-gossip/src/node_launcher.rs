@@ -18,6 +18,8 @@ pub enum LaunchMode {
     /// The node's peers are seeds. It detects failures, and runs on a simulated host, so that it
     /// can be killed.
     Realistic(SwimTiming),
+    /// Like `Realistic`, for a node that leaves the cluster when it stops.
+    LeavingOnStop(SwimTiming),
 }
 
 /// Starts and stops the nodes of a test cluster. Implemented by `StoreConfig`.

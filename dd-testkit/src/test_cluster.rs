@@ -4,6 +4,7 @@ mod builder;
 mod network;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::fmt;
 use std::future::poll_fn;
 use std::path::{Path, PathBuf};
@@ -240,12 +241,30 @@ impl<C: NodeLauncher> TestCluster<C> {
     ///
     /// In a [realistic](Self::realistic) cluster, it may wait in vain for a peer whose failure it
     /// has not detected. `DistributedData::stop` returns `StopError::TimedOut` in that case. Here,
-    /// that error is logged and does not fail the test.
+    /// that error is logged and does not fail the test, unless the node
+    /// [leaves on stop](TestClusterBuilder::leave_on_stop).
     pub async fn stop(&mut self, name: &str) {
-        if let Some((process, _)) = self.running.remove(&self.member(name))
-            && let Err(error) = C::stop(process).await
-        {
+        if let Err(error) = self.try_stop(name).await {
             panic!("node {name} failed to stop: {error}");
+        }
+    }
+
+    /// Like [`stop`](Self::stop), but does not fail the test. The future does not borrow the
+    /// cluster, so that you can stop several nodes at once, or heal the network meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// Returns the `StopError` for which `stop` would panic.
+    pub fn try_stop(
+        &mut self,
+        name: &str,
+    ) -> impl Future<Output = Result<(), Box<dyn Error>>> + use<C> {
+        let running = self.running.remove(&self.member(name));
+        async {
+            match running {
+                Some((process, _)) => C::stop(process).await,
+                None => Ok(()),
+            }
         }
     }
 

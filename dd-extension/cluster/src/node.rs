@@ -66,6 +66,7 @@ struct Inner {
     folder: OnceLock<Arc<DataDir>>,
     /// Whether the node resumed with the member list from its data directory.
     resumes: AtomicBool,
+    leaves_on_stop: AtomicBool,
 }
 
 impl ClusterNode {
@@ -158,6 +159,7 @@ impl ClusterNode {
             idle: Mutex::new(None),
             folder: OnceLock::new(),
             resumes: AtomicBool::new(false),
+            leaves_on_stop: AtomicBool::new(false),
         }))
     }
 
@@ -177,6 +179,15 @@ impl ClusterNode {
     /// Returns true if the node resumed an earlier membership recorded in its data directory.
     pub fn resumes(&self) -> bool {
         self.0.resumes.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if this node leaves the cluster when its store stops.
+    pub fn leaves_on_stop(&self) -> bool {
+        self.0.leaves_on_stop.load(Ordering::Relaxed) && !self.is_listed() && !self.is_reader()
+    }
+
+    pub(crate) fn set_leaves_on_stop(&self, leaves: bool) {
+        self.0.leaves_on_stop.store(leaves, Ordering::Relaxed);
     }
 
     /// Creates the network handle and spawns a task that drives it until a store takes over.

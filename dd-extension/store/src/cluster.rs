@@ -307,6 +307,9 @@ impl Cluster {
     /// open ones, also for up to the stop timeout. If any remain, the other nodes treat this one as
     /// [removed](Self::remove), and refuse recounts for a day.
     ///
+    /// With `ClusterConfig::leave_on_stop`, you need not call this. If you do, it waits for a member
+    /// as that stop would, and the stop reports a failure.
+    ///
     /// A node that is only restarting should not leave. It then still counts towards majorities
     /// while it is down.
     pub async fn leave(&self) {

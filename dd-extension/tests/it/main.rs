@@ -28,6 +28,7 @@ mod joining;
 mod json_errors;
 mod keys;
 mod large_transfers;
+mod leave_on_stop;
 mod leaving;
 mod lifecycle;
 mod link_group;

@@ -102,6 +102,7 @@ impl World {
             timing: settings.membership,
             removal_grace: settings.removal_grace,
             is_disposable: settings.deployment == Deployment::Disposable,
+            leaves_on_stop: false,
             region,
         }
     }

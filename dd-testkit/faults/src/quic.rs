@@ -169,6 +169,10 @@ impl Transport for Observed {
             .unwrap_or(Poll::Ready(()))
     }
 
+    fn redial(&mut self) {
+        self.with(Transport::redial);
+    }
+
     fn has_delivered(&self, peer: &NodeId) -> bool {
         self.with(|it| it.has_delivered(peer)).unwrap_or(false)
     }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dd_gossip::{NodeId, NodeLauncher, SwimTiming};
+use dd_gossip::{LaunchMode, NodeId, NodeLauncher, SwimTiming};
 
 use super::network::Network;
 use super::{DEFAULT_NODES, TestCluster, parse_names};
@@ -17,6 +17,7 @@ pub struct TestClusterBuilder<C> {
     data: Option<PathBuf>,
     latency: Duration,
     membership: SwimTiming,
+    leaves_on_stop: bool,
 }
 
 impl<C: NodeLauncher> TestClusterBuilder<C> {
@@ -27,6 +28,7 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
             data: None,
             latency: Duration::from_millis(1),
             membership: SwimTiming::default(),
+            leaves_on_stop: false,
         }
     }
 
@@ -62,6 +64,15 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
         self
     }
 
+    /// Makes each node leave the cluster when it stops, as with `ClusterConfig::leave_on_stop`.
+    ///
+    /// [`TestCluster::stop`] then fails the test if no member takes the node's data. Call
+    /// [`TestCluster::try_stop`] if you expect that.
+    pub fn leave_on_stop(mut self) -> Self {
+        self.leaves_on_stop = true;
+        self
+    }
+
     /// Starts all nodes together, and returns as soon as each has joined and started its store.
     ///
     /// As in production, the stores may not be ready or have their votes yet. Start your service
@@ -72,7 +83,11 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
     ///
     /// Panics if a node fails to start, for example because a setting is invalid.
     pub async fn start(self) -> TestCluster<C> {
-        let network = Network::realistic(self.nodes.clone(), self.latency, self.membership);
+        let mode = match self.leaves_on_stop {
+            true => LaunchMode::LeavingOnStop(self.membership),
+            false => LaunchMode::Realistic(self.membership),
+        };
+        let network = Network::realistic(self.nodes.clone(), self.latency, mode);
         let mut cluster = TestCluster::new(self.config, network, self.nodes.clone(), self.data);
         let names: Vec<_> = self.nodes.iter().map(NodeId::as_str).collect();
         cluster.restart_together(&names).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dd_gossip::{LaunchMode, NodeId, SwimTiming, Transport};
+use dd_gossip::{LaunchMode, NodeId, Transport};
 use tokio::task::AbortHandle;
 
 use crate::rng::Rng;
@@ -19,21 +19,17 @@ pub(super) enum Network {
     /// Delays frames, and leaves it to the nodes to detect failures.
     Realistic {
         links: SimulatedNetwork,
-        timing: SwimTiming,
+        mode: LaunchMode,
         /// The task that opens and closes connections.
         task: AbortHandle,
     },
 }
 
 impl Network {
-    pub(super) fn realistic(nodes: Vec<NodeId>, latency: Duration, timing: SwimTiming) -> Self {
+    pub(super) fn realistic(nodes: Vec<NodeId>, latency: Duration, mode: LaunchMode) -> Self {
         let links = SimulatedNetwork::new(nodes, latency, BYTES_PER_SEC, Rng::new(0));
         let task = tokio::spawn(links.clone().maintain_connections()).abort_handle();
-        Self::Realistic {
-            links,
-            timing,
-            task,
-        }
+        Self::Realistic { links, mode, task }
     }
 
     /// Returns the links of a realistic network, which the test cluster's `method` needs.
@@ -53,7 +49,7 @@ impl Network {
     ) -> (Box<dyn Transport>, LaunchMode) {
         match self {
             Self::Instant(memory) => (Box::new(memory.transport(node.clone())), LaunchMode::Static),
-            Self::Realistic { links, timing, .. } => {
+            Self::Realistic { links, mode, .. } => {
                 let mut transport = links.transport(node);
                 // Nodes that joined later are seeds too, because all initial ones may have left.
                 for member in members {
@@ -61,7 +57,7 @@ impl Network {
                         .seed(member.as_str())
                         .expect("a name is an address");
                 }
-                (transport, LaunchMode::Realistic(*timing))
+                (transport, *mode)
             }
         }
     }

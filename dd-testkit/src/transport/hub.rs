@@ -1,6 +1,6 @@
 //! An in-memory message broker with loss, jitter and limited bandwidth, for packet links.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +43,7 @@ struct State {
     faults: HubFaults,
     rng: Rng,
     inboxes: BTreeMap<String, Sender<Packet>>,
+    cut_off: BTreeSet<String>,
     bytes: u64,
     packets: u64,
 }
@@ -57,6 +58,7 @@ impl Hub {
             faults,
             rng: Rng::new(1),
             inboxes: BTreeMap::new(),
+            cut_off: BTreeSet::new(),
             bytes: 0,
             packets: 0,
         })))
@@ -65,6 +67,15 @@ impl Hub {
     /// Applies `faults` to the packets that are sent from now on.
     pub fn set_faults(&self, faults: HubFaults) {
         self.0.lock().faults = faults;
+    }
+
+    /// Sets whether all packets from and to the link at `address` are lost.
+    pub fn set_cut_off(&self, address: &str, is_cut_off: bool) {
+        let cut_off = &mut self.0.lock().cut_off;
+        match is_cut_off {
+            true => cut_off.insert(address.to_owned()),
+            false => cut_off.remove(address),
+        };
     }
 
     /// Returns the total size of the packets that were sent.
@@ -113,10 +124,7 @@ impl Hub {
 
     /// Passes `packet` to the links at `to`, as if it came from `from`.
     pub async fn deliver(&self, from: String, to: &str, packet: Bytes) {
-        let inboxes: Vec<_> = match to {
-            Self::GROUP => self.0.lock().inboxes.values().cloned().collect(),
-            _ => self.0.lock().inboxes.get(to).cloned().into_iter().collect(),
-        };
+        let inboxes = self.0.lock().receivers(&from, to);
         for inbox in inboxes {
             // This only fails if the link has been dropped.
             let _ = inbox.send((from.clone(), packet.clone())).await;
@@ -125,6 +133,14 @@ impl Hub {
 }
 
 impl State {
+    fn receivers(&self, from: &str, to: &str) -> Vec<Sender<Packet>> {
+        let is_linked = |address: &str| !self.cut_off.contains(address);
+        let receives = |address: &str| (to == address || to == Hub::GROUP) && is_linked(address);
+        let inboxes = self.inboxes.iter();
+        let inboxes = inboxes.filter(|(address, _)| is_linked(from) && receives(address));
+        inboxes.map(|(_, inbox)| inbox.clone()).collect()
+    }
+
     /// Returns when the copies of a packet arrive, whose sender's line is `busy_until` some time.
     fn arrivals(&mut self, length: usize, busy_until: &mut Instant) -> Vec<Instant> {
         let faults = self.faults;

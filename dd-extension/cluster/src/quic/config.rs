@@ -38,6 +38,7 @@ pub struct ClusterConfig {
     pub(crate) membership: SwimTiming,
     pub(crate) removal_grace: Duration,
     pub(crate) is_disposable: bool,
+    pub(crate) leaves_on_stop: bool,
     pub(crate) nodes: Option<usize>,
     pub(crate) join_only: bool,
     pub(crate) bootstrap_with_all: bool,
@@ -64,6 +65,7 @@ impl ClusterConfig {
             membership: SwimTiming::default(),
             removal_grace: Duration::MAX,
             is_disposable: false,
+            leaves_on_stop: false,
             nodes: None,
             join_only: false,
             bootstrap_with_all: false,
@@ -252,14 +254,28 @@ impl ClusterConfig {
     /// A disposable one is removed once it has been down for 15 s, or longer with slower probes, a
     /// longer idle timeout or regions. That also happens if it is only cut off.
     ///
-    /// Still call [`Cluster::leave`] before a graceful stop.
+    /// Still call [`Cluster::leave`] before a graceful stop, or use
+    /// [`leave_on_stop`](Self::leave_on_stop) instead.
     ///
     /// [`Cluster::leave`]: ../dd_extension/struct.Cluster.html#method.leave
     #[must_use]
-    #[doc(alias = "leave_on_stop")]
     pub fn disposable(mut self) -> Self {
         self.is_disposable = true;
         self
+    }
+
+    /// Makes this node [disposable](Self::disposable), and leave the cluster when its store stops.
+    ///
+    /// `DistributedData::stop` then waits for the open permits, and afterwards until a member that
+    /// stays has all of this node's data. Each wait lasts up to `StoreConfig::stop_timeout`. If no
+    /// member takes the data, as when this node is cut off, `stop` fails. If all other members are
+    /// leaving too or have left, it succeeds at once, and the data ends with the cluster.
+    ///
+    /// This has no effect on a read replica, or with a static peer list.
+    #[must_use]
+    pub fn leave_on_stop(mut self) -> Self {
+        self.leaves_on_stop = true;
+        self.disposable()
     }
 
     /// Lets nodes without data bootstrap the cluster only when all [`nodes`](Self::nodes) have met.

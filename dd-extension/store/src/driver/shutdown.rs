@@ -1,4 +1,4 @@
-//! Stopping the driver and leaving the cluster. Both first hand the local writes to the peers.
+//! Stopping the driver, which first hands the local writes to the peers.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dd_gossip::{NodeId, Replica, Time};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use dd_gossip::{NodeId, Replica};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::driver::Driver;
 use crate::state::DriverCommand;
-use crate::state::departure::LeaveAttempt;
 
 /// How long shutdown waits for silent peers once another peer has all our writes.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
@@ -44,18 +43,16 @@ pub enum StopError {
     Panicked,
 }
 
-/// What the members had when this node left. They accept no later writes.
-#[derive(Clone, Copy)]
-pub(super) struct Left {
-    /// See [`Replica::events_on_members`].
-    events_on_members: Option<u64>,
-}
-
 impl Driver {
-    /// Leaves if the node is to, and shuts down. Warns if its latest writes may be lost. That is no
-    /// error, because it also happens to the last node of a cluster that is stopped on purpose.
+    /// Leaves if the node is to, and shuts down. Warns if its latest writes may be lost. That is only
+    /// an error if the node leaves on stop, because it also happens to the last node of a cluster
+    /// that is stopped on purpose.
     pub(super) async fn stop(mut self) -> Result<(), StopError> {
         let store = Arc::clone(&self.store);
+        if *self.commands.borrow() == DriverCommand::Leave {
+            self.prepare_to_leave().await;
+        }
+        let had_left = self.left.is_some();
         // The shutdown writes too, but the peers can do without those writes.
         let written = store.replica.write(|it| it.events_written()).await;
         if self.network.take_leave_request() {
@@ -65,7 +62,7 @@ impl Driver {
         if self.leave_by.is_some() {
             self.leave().await;
         }
-        let result = self.shut_down().await;
+        let closed = self.shut_down().await;
         let kept = match self.left {
             Some(left) => left.events_on_members,
             // The node sends the rest when it returns.
@@ -78,6 +75,12 @@ impl Driver {
             }
         };
         let stranded = kept.map_or(0, |kept| written.saturating_sub(kept));
+        let result = match self.left.and_then(|left| left.is_handed_over) {
+            None => closed,
+            // A node that left before it was stopped may have accepted later writes.
+            Some(true) if !had_left || stranded == 0 => Ok(()),
+            Some(_) => Err(StopError::TimedOut),
+        };
         if stranded > 0 {
             log!(warn, node = %store.node, events = stranded, "no other member is known to have this node's latest writes, so they may be lost");
         }
@@ -91,7 +94,10 @@ impl Driver {
         // Wake pending barriers so that they see that the store has stopped.
         self.store.progress.notify_waiters();
         let deadline = Instant::now() + self.stop_timeout;
-        let is_ordered = *self.commands.borrow() == DriverCommand::Stop;
+        let is_ordered = matches!(
+            *self.commands.borrow(),
+            DriverCommand::Stop | DriverCommand::Leave
+        );
         let flush = async {
             if is_ordered {
                 self.store.resign_roles().await;
@@ -115,42 +121,9 @@ impl Driver {
         }
     }
 
-    /// Stops granting permits, and tells the peers not to rely on this node for their data.
-    pub(super) fn begin_leave(&mut self, now: Time) {
-        let begin = || LeaveAttempt::begin(&self.store);
-        self.leave_attempt.get_or_insert_with(begin).drain();
-        self.store.replica.blocking_write().set_leaving(true);
-        self.leave_by.get_or_insert(now + self.stop_timeout);
-    }
-
-    /// Leaves the cluster permanently. Peers accept no data from a node that has left, so they must
-    /// receive our writes first.
-    pub(super) async fn leave(&mut self) {
-        self.store.backpressure.open();
-        let limit = self.stop_timeout;
-        let hand_over = async {
-            self.store.resign_roles().await;
-            self.store.close_leases().await;
-            self.delete_owned().await;
-            self.flush(Replica::has_received_all).await;
-        };
-        if timeout(limit, hand_over).await.is_err() {
-            log!(warn, node = %self.store.node, "leaving although peers are missing some of this node's writes");
-        }
-        let permits = self.store.departure.open_permits();
-        if permits > 0 {
-            log!(warn, node = %self.store.node, permits, "leaving with open permits; the other nodes treat this node as removed");
-        }
-        let on_members = |replica: &Replica| replica.events_on_members(|_| false);
-        let events_on_members = self.store.replica.read(on_members).await;
-        self.left.get_or_insert(Left { events_on_members });
-        self.leave_by = None;
-        self.network.leave(permits > 0);
-    }
-
     /// Deletes the keys owned by this process. They would otherwise remain until peers notice that
     /// it is gone.
-    async fn delete_owned(&mut self) {
+    pub(super) async fn delete_owned(&mut self) {
         let store = &self.store;
         let delete_some = |replica: &mut Replica| replica.delete_owned(store.now());
         while store.replica.write(delete_some).await {
@@ -162,7 +135,7 @@ impl Driver {
     ///
     /// A peer that was just killed appears connected for a few seconds. We stop waiting for a
     /// silent peer if another member has everything.
-    async fn flush(&mut self, has: fn(&Replica, &NodeId) -> bool) {
+    pub(super) async fn flush(&mut self, has: fn(&Replica, &NodeId) -> bool) {
         let mut silent_at = Instant::now() + SILENCE_LIMIT;
         let store = Arc::clone(&self.store);
         loop {
