@@ -77,6 +77,12 @@ impl World {
         self.ports.close(name);
     }
 
+    /// Returns whether `node` has `ClusterConfig::leave_on_stop`. The other disposable nodes leave
+    /// as `dd-node` does.
+    pub(crate) fn leaves_on_stop(&self, node: usize) -> bool {
+        self.settings.deployment == Deployment::Disposable && node.is_multiple_of(2)
+    }
+
     pub(crate) fn node_settings(&self, node: usize, launch: Launch) -> SimulatedNode<'_> {
         let (machine, settings) = (&self.machines[node], &self.settings);
         let address = match launch {
@@ -102,7 +108,7 @@ impl World {
             timing: settings.membership,
             removal_grace: settings.removal_grace,
             is_disposable: settings.deployment == Deployment::Disposable,
-            leaves_on_stop: false,
+            leaves_on_stop: self.leaves_on_stop(node),
             region,
         }
     }

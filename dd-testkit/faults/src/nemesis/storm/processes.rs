@@ -158,6 +158,7 @@ impl Nemesis {
         }
         let (unreplicated, hides_from) = self.unreplicated_from(node);
         if world.settings.deployment == Deployment::Disposable
+            && !world.leaves_on_stop(node)
             && let Some(process) = world.process(node)
         {
             process.force_leave().await;
