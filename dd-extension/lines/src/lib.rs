@@ -6,9 +6,8 @@
 //! * [`command`] parses a line into a command.
 
 pub mod command;
-pub mod text;
 mod usage;
 pub mod words;
 
 pub use command::{Command, Unclear, parse};
-pub use text::{LineError, TextLines, read_text};
+pub use dd_options::text::{self, LineError, TextLines, read_text};

@@ -1,17 +1,10 @@
-//! Reads password, token and cluster secret files, which contain one secret per line.
-//!
-//! Such files often contain lines that nobody meant as a secret and that are easy to guess: a
-//! comment, or the last few characters of base64 output that was wrapped. We ignore these lines and
-//! report them as a problem. A line of prose may be a real passphrase, so we accept it, but report
-//! every file that has two secrets. We also report what was probably pasted along with a secret,
-//! such as quotes, but keep it, because clients may already send it. Messages give line numbers, and
-//! never quote the file.
+//! Reads password, token and cluster secret files, and reports their doubtful lines as problems.
+//! [`dd_options::secrets`] has the rules.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use dd_lines::read_text;
+use dd_options::secrets::{ClusterSecretFile, Kind, Line, Spaces, classify};
+use dd_options::text::read_text;
 use dd_status_page::MIN_TOKEN;
 use dd_store::Store;
 use dd_store::by_bytes::TwoSecrets;
@@ -22,21 +15,8 @@ use crate::error::Failure;
 const LOG_TARGET: &str = "dd_node::secrets";
 /// Maximum number of secrets per file: the current one and, during rotation, its replacement.
 const MAX_SECRETS: usize = 2;
-/// Maximum size of a cluster secret file in bytes, in case the path names a device.
-const MAX_SECRET_FILE: usize = 64 * 1024;
 /// Maximum number of lines that a warning lists.
 const MAX_LISTED_LINES: usize = 3;
-/// The columns at which `openssl` and `base64` wrap their output.
-const WRAP_COLUMNS: [usize; 2] = [64, 76];
-/// Minimum length at which a line that follows a full line of base64 counts as a separate secret,
-/// and not as wrapped output. A line this long is hard to guess either way.
-const MIN_UNPADDED_SECRET: usize = 16;
-/// Like `MIN_UNPADDED_SECRET`, for a line that ends with base64 padding (`=`). The minimum is
-/// higher because such a line is less likely to be a chosen password.
-const MIN_PADDED_SECRET: usize = 32;
-/// The usual end markers of a shell's here-document.
-const END_MARKERS: [&[u8]; 4] = [b"EOF", b"EOT", b"EOL", b"END"];
-const GENERATE: &str = "generate one with `openssl rand -hex 32`";
 
 /// The passwords in a file, and any warning about lines that may not be meant as passwords.
 pub(crate) type Passwords = (Vec<Vec<u8>>, Findings);
@@ -95,98 +75,6 @@ impl Findings {
     }
 }
 
-/// What a line looks like, ordered from most to least likely to be meant as a secret.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
-    Secret,
-    /// A single word that starts with `#`: a generated password, or one that was commented out.
-    HashWord,
-    Comment,
-    /// The last line of wrapped base64 output. It always follows a `Secret` line.
-    WrappedTail,
-}
-
-/// What happens to the whitespace that is left around a [`Line`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Spaces {
-    Kept,
-    Trimmed,
-}
-
-/// A line that is not blank, without trailing whitespace.
-struct Line<'t> {
-    /// The line number, starting at 1.
-    number: usize,
-    text: &'t [u8],
-    kind: Kind,
-}
-
-impl Line<'_> {
-    /// Returns true if a person seems to have written this line, rather than a generator.
-    fn is_prose(&self) -> bool {
-        let text = self.text.trim_ascii();
-        let words = text.split(|byte| b"-_.,:;/!<>*=".contains(byte));
-        let mut words = words.filter(|word| !word.is_empty());
-        // Random base64 also has separators, but hardly ever words in a single case between them.
-        let is_word = |word: &[u8]| {
-            word[0].is_ascii_alphabetic() && word[1..].iter().all(u8::is_ascii_lowercase)
-                || word.iter().all(u8::is_ascii_uppercase)
-        };
-        !text.is_ascii()
-            || END_MARKERS.contains(&text)
-            || text.iter().any(u8::is_ascii_whitespace)
-            || words.clone().count() != 1 && words.all(is_word)
-    }
-
-    /// Describes the part of this secret that was probably pasted by mistake, if there is one.
-    fn pasting_mistake(&self, spaces: Spaces) -> Option<&'static str> {
-        let text = String::from_utf8_lossy(self.text);
-        let trimmed = text.trim();
-        let text = match spaces {
-            Spaces::Kept => &*text,
-            Spaces::Trimmed => trimmed,
-        };
-        let is_invisible = |c: char| {
-            c.is_whitespace() && !c.is_ascii()
-                || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
-        };
-        let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
-        let is_directive = |(word, _): (&str, &str)| word.eq_ignore_ascii_case("requirepass");
-        let is_variable = |(name, _): (&str, &str)| {
-            name.contains('_')
-                && ["PASS", "AUTH", "TOKEN", "SECRET"]
-                    .iter()
-                    .any(|it| name.contains(it))
-                || name == "PASSWORD"
-        };
-        Some(if END_MARKERS.contains(&trimmed.as_bytes()) {
-            "looks like the end of a here-document, but is accepted as a secret"
-        } else if trimmed.split_once([' ', '\t']).is_some_and(is_directive) {
-            "starts with requirepass, which counts as part of the secret"
-        } else if trimmed.split_once('=').is_some_and(is_variable) {
-            "starts with the name of a variable, which counts as part of the secret"
-        } else if trimmed.starts_with(quotes) && trimmed.ends_with(quotes) {
-            "is in quotes, which count as part of the secret"
-        } else if text.contains(is_invisible) {
-            "has a no-break space or an invisible character, which counts as part of the secret"
-        } else if text.starts_with(char::is_whitespace) {
-            "starts with whitespace, which counts as part of the secret"
-        } else {
-            return None;
-        })
-    }
-
-    fn remark(&self, is_used: bool, spaces: Spaces) -> Option<String> {
-        let remark = match (self.kind, is_used) {
-            (Kind::Secret, _) | (Kind::HashWord, true) => self.pasting_mistake(spaces)?,
-            (Kind::Comment, true) => "looks like a comment, but is in use for lack of another line",
-            (Kind::Comment | Kind::HashWord, false) => "is ignored because it starts with #",
-            (Kind::WrappedTail, _) => "is ignored because it looks like the end of a wrapped line",
-        };
-        Some(format!("line {} {remark}", self.number))
-    }
-}
-
 /// Reads the passwords from `path`. They need not be valid UTF-8.
 ///
 /// Lines that start with `#` are normally ignored as comments. A password may start with `#` too,
@@ -237,78 +125,17 @@ pub(crate) fn tokens(path: &Path) -> Result<(Vec<String>, Findings), Failure> {
     Ok((tokens?, findings))
 }
 
-/// Reads the cluster's shared secrets from `path`. A line that starts with `#` is never a secret.
+/// Reads the cluster's shared secrets from `path`.
 pub(crate) fn cluster_secrets(path: &Path) -> Result<(Vec<String>, Findings), Failure> {
-    let name = path.display();
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| {
-            file.take(MAX_SECRET_FILE as u64 + 1)
-                .read_to_end(&mut bytes)
-        })
-        .map_err(|error| format!("{name} can't be read: {error}"))?;
-    if bytes.len() > MAX_SECRET_FILE {
-        return Err(format!("{name} is too large to be a secret: {GENERATE}").into());
-    }
-    // Discard the error, which quotes the file.
-    let text = read_text(&bytes[..]).map_err(|_| {
-        format!("{name} is not text with LF or CRLF line endings: save it as UTF-8, or {GENERATE}")
-    })?;
-    let lines = classify(text.as_bytes());
-    let secrets: Vec<String> = (lines.iter())
-        .filter(|line| line.kind == Kind::Secret)
-        .map(|line| String::from_utf8_lossy(line.text).trim().to_owned())
-        .collect();
-    if secrets.is_empty() {
-        let why = format!("{name} has no secret (lines that start with # are ignored): {GENERATE}");
-        return Err(why.into());
-    }
-    Ok((
-        secrets,
-        Findings::new(path, &lines, Kind::Secret, Spaces::Trimmed),
-    ))
-}
-
-fn classify(text: &[u8]) -> Vec<Line<'_>> {
-    let mut lines = Vec::new();
-    let mut previous: &[u8] = &[];
-    for (index, text) in text.split(|byte| *byte == b'\n').enumerate() {
-        let text = text.trim_ascii_end();
-        let kind = match text.trim_ascii_start() {
-            [b'#', rest @ ..] if rest.iter().any(u8::is_ascii_whitespace) => Kind::Comment,
-            [b'#', rest @ ..] if rest.iter().all(|byte| *byte == b'#') => Kind::Comment,
-            [b'#', ..] => Kind::HashWord,
-            _ if is_wrapped_tail(previous, text) => Kind::WrappedTail,
-            _ => Kind::Secret,
-        };
-        if !text.is_empty() {
-            let number = index + 1;
-            lines.push(Line { number, text, kind });
-        }
-        previous = text;
-    }
-    lines
-}
-
-/// Returns true if `line` looks like the short remainder of the base64 text in `previous`.
-fn is_wrapped_tail(previous: &[u8], line: &[u8]) -> bool {
-    let is_base64 = |text: &[u8]| {
-        text.iter()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(byte))
-    };
-    // Exclude hex lines: `openssl rand -hex 32` also prints 64 characters, but never wraps.
-    let is_full = WRAP_COLUMNS.contains(&previous.len())
-        && is_base64(previous)
-        && !previous.iter().all(u8::is_ascii_hexdigit);
-    let (digits, limit) = match line {
-        [digits @ .., b'=', b'='] | [digits @ .., b'='] => (digits, MIN_PADDED_SECRET),
-        digits => (digits, MIN_UNPADDED_SECRET),
-    };
-    is_full && is_base64(digits) && line.len().is_multiple_of(4) && line.len() < limit
+    let file = ClusterSecretFile::read(path, &path.display())?;
+    let findings = Findings::new(path, &file.lines(), Kind::Secret, Spaces::Trimmed);
+    Ok((file.secrets(), findings))
 }
 
 #[cfg(test)]
 mod tests {
+    use dd_options::secrets::MAX_SECRET_FILE;
+
     use super::*;
 
     type Reader<T> = fn(&Path) -> Result<(Vec<T>, Findings), Failure>;

@@ -7,11 +7,11 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::error::{ErrorKind, Result};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
-use dd_lines::read_text;
+use dd_options::text::read_text;
+use dd_options::variables::{PREFIX, inside_quotes, is_kubernetes_variable, parse_flag};
 use toml::{Table, Value};
 
 use super::options::Args;
@@ -20,8 +20,6 @@ use crate::process::output::print_error;
 
 /// Path of the configuration file that the packages install.
 pub(crate) const DEFAULT_CONFIG: &str = "/etc/dd-node/dd-node.toml";
-/// Prefix of the environment variables that set options.
-const PREFIX: &str = "DD_NODE_";
 /// The option that names the config file.
 const CONFIG: &str = "config";
 
@@ -226,8 +224,7 @@ fn from_environment(
             continue;
         }
         let value = if is_flag(arg) {
-            let is_on = BoolishValueParser::new().parse_ref(command, None, OsStr::new(value));
-            let is_on = is_on.map_err(|_| {
+            let is_on = parse_flag(value).ok_or_else(|| {
                 invalid(format_args!(
                     "{variable_name}={value}: expected true or false"
                 ))
@@ -262,27 +259,12 @@ fn list_items(arg: &Arg, variable_name: &str, list: &str) -> Vec<String> {
     items.into_iter().map(unquoted).collect()
 }
 
-/// Returns true for the variables that Kubernetes sets in every pod for a service whose name starts
-/// with `dd-node`, such as `DD_NODE_WEB_SERVICE_HOST` and `DD_NODE_WEB_PORT_80_TCP_ADDR`. No option
-/// matches these patterns.
-fn is_kubernetes_variable(variable_name: &str) -> bool {
-    let mut suffixes = variable_name.split("_PORT_").skip(1);
-    variable_name.ends_with("_SERVICE_HOST")
-        || variable_name.ends_with("_PORT")
-        || variable_name.contains("_SERVICE_PORT_")
-        || suffixes.any(|port| port.starts_with(|first: char| first.is_ascii_digit()))
-}
-
 /// Strips the quotes around `value`. Unlike a shell, Docker's `--env-file` keeps them.
 ///
 /// The `--dev` secret and the name of an existing file keep their quotes, with a warning, because
 /// there they may be intentional.
 fn without_quotes<'v>(arg: &Arg, variable_name: &str, value: &'v str) -> &'v str {
-    let inside = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    let inner = ['"', '\'']
-        .into_iter()
-        .find_map(|quote| inside(quote).filter(|inner| !inner.contains(quote)));
-    let Some(inner) = inner else {
+    let Some(inner) = inside_quotes(value) else {
         return value;
     };
     if arg.get_long() == Some("dev") || Path::new(value).exists() {
