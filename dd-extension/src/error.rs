@@ -61,7 +61,11 @@ impl fmt::Display for Error {
 /// Includes the message, because this is what a failing `main` or test prints.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({:?})", self.0, self.0)
+        let (message, details) = (self.0.to_string(), format!("{:?}", self.0));
+        match message == details {
+            true => f.write_str(&message),
+            false => write!(f, "{message} ({details})"),
+        }
     }
 }
 
@@ -158,6 +162,7 @@ convert! {
     dd_store::BindError,
     dd_store::CertificateFolderError,
     dd_store::EnrolError,
+    dd_store::EnvError,
     dd_store::IdentityError,
     dd_store::TokenError,
 }

@@ -39,5 +39,5 @@ pub use incarnation::generation_start;
 pub use network::{LatestNotes, NetworkEvent, NetworkHandle};
 pub use node::{ClusterNode, ClusterRef};
 #[cfg(feature = "quic")]
-pub use quic::{config::ClusterConfig, simulated::SimulatedNode};
+pub use quic::{config::ClusterConfig, environment::EnvError, simulated::SimulatedNode};
 pub use transport_health::{RejectedFrame, TransportHealth};
