@@ -42,6 +42,7 @@ mod memory;
 mod memory_ceiling;
 mod memory_pressure;
 mod model_changes;
+mod moving_to_from_env;
 mod node;
 mod own_transports;
 mod owned;
