@@ -254,6 +254,23 @@ pub(crate) fn copy_files(from: &Path, to: &Path) {
 mod slow {
     use super::*;
 
+    #[tokio::test]
+    async fn a_join_that_has_timed_out_can_be_retried_at_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let hub = Hub::new(HubFaults::default());
+        let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let on_udp = config("a")
+            .transport(|it| it.listen = free_address().unwrap())
+            .seed(silent.local_addr().unwrap().to_string());
+        for config in [on_udp, over(&hub, "a", "host")] {
+            for limit_ms in [300, 1500, 1500] {
+                let joining = Cluster::join_or_bootstrap(config.clone().data(directory.path()));
+                let outcome = timeout(Duration::from_millis(limit_ms), joining).await;
+                assert!(outcome.is_err(), "{outcome:?}");
+            }
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn four_megabytes_arrive_with_little_overhead_at_one_percent_loss() {
         let (hub, nodes) = start_with(HubFaults {
