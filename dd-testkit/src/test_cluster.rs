@@ -50,6 +50,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// # Panics
 ///
 /// The methods fail the test by panicking, for example if they are given an unknown node name.
+#[must_use = "dropping the cluster stops its nodes"]
 pub struct TestCluster<C: NodeLauncher> {
     config: C,
     network: Network,

@@ -13,6 +13,7 @@ use crate::untyped::UntypedDocuments;
 
 /// The values of one document. See [`Documents::subscribe`](crate::Documents::subscribe). Drop it to
 /// unsubscribe.
+#[must_use = "dropping this ends the subscription"]
 pub struct DocumentSubscription<T> {
     untyped: Arc<UntypedDocuments>,
     records: Subscription<Records>,

@@ -54,6 +54,7 @@ const SECURITY_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; s
 ///
 /// Dropping it stops the server.
 #[derive(Debug)]
+#[must_use = "keep this in a named variable, because dropping it stops the server"]
 pub struct StatusPage {
     local: SocketAddr,
     task: AbortHandle,
@@ -110,7 +111,27 @@ impl StatusPage {
     /// Serves only `/metrics`, `/healthz` and `/readyz`.
     ///
     /// These endpoints expose node names and statistics but no keys or values, so the address can
-    /// be opened to Prometheus and probes on other machines.
+    /// be opened to Prometheus and probes on other machines. Keep the result, or the server stops:
+    ///
+    /// ```no_run
+    /// # #![deny(unused_must_use)]
+    /// # use dd_extension::{Error, Store, status_page::StatusPage};
+    /// # async fn run(store: Store) -> Result<(), Error> {
+    /// let _metrics = StatusPage::serve_metrics(store, "0.0.0.0:7480".parse()?).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The compiler warns if you don't:
+    ///
+    /// ```compile_fail
+    /// # #![deny(unused_must_use)]
+    /// # use dd_extension::{Error, Store, status_page::StatusPage};
+    /// # async fn run(store: Store) -> Result<(), Error> {
+    /// StatusPage::serve_metrics(store, "0.0.0.0:7480".parse()?).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     ///

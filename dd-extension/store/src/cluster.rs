@@ -29,6 +29,7 @@ use crate::state::departure::LeaveAttempt;
 /// The node is a member from the moment it joins, whether or not a store is running: it sees the
 /// other members and they see it. Membership probes share the store's connections.
 #[derive(Clone)]
+#[must_use = "a node without a store goes silent when this is dropped"]
 pub struct Cluster(pub(crate) ClusterNode);
 
 /// Clusters over QUIC. These methods require the `quic` feature.
@@ -215,7 +216,6 @@ impl Cluster {
     ///
     /// The node's first store then counts towards read quorums immediately, because there can be no
     /// earlier writes. The membership service is not notified, so create its [`Swim`] as a founder.
-    #[must_use]
     pub fn begun_here(self) -> Self {
         Self(self.0.begun_here())
     }

@@ -30,6 +30,7 @@ pub struct MemberChange {
 /// There is no queue that could overflow: each item compares a member's current state with the
 /// state last reported. Transient states, such as a brief suspicion, may be skipped. A restart is
 /// always reported, because it changes the generation.
+#[must_use = "dropping this ends the subscription"]
 pub struct MemberChanges {
     now: watch::Receiver<Arc<[Member]>>,
     delivered: BTreeMap<NodeId, Member>,

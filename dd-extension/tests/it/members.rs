@@ -497,7 +497,7 @@ async fn a_certificate_is_renewed_without_a_stop() {
     // The renewed certificate stays in use after the store restarts.
     first.dd.stop().await.unwrap();
     let _again = Node::start(a, StoreConfig::local()).await;
-    Cluster::join(of(&new, "c").seed(&seed)).await.unwrap();
+    drop(Cluster::join(of(&new, "c").seed(&seed)).await.unwrap());
     drop(b);
     let network = MemoryNetwork::new();
     let own = swim(&network, "a", 1, None).renew(issued(&new, "a"));

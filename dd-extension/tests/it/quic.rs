@@ -222,7 +222,7 @@ async fn a_development_identity_stays_on_this_machine_unless_allowed() {
 
     let allowed = dev("a").allow_dev_beyond_loopback();
     let everywhere = everywhere.identity(allowed).advertise("127.0.0.1:7400");
-    Cluster::bootstrap(everywhere).await.unwrap();
+    drop(Cluster::bootstrap(everywhere).await.unwrap());
 }
 
 #[tokio::test]

@@ -120,6 +120,7 @@ impl fmt::Debug for MemoryNetwork {
 /// sides have polled its `Disconnected`. A clean close completes immediately, because accepted
 /// frames are already in the receivers' queues.
 #[derive(Debug)]
+#[must_use = "dropping the transport closes its connections"]
 pub struct MemoryTransport {
     network: MemoryNetwork,
     node: NodeId,

@@ -13,6 +13,7 @@ const RECEIVE_BUFFER_SIZE: usize = 65_536;
 
 /// A UDP relay for one node, which the other nodes dial at [`address`](Self::address).
 #[derive(Debug)]
+#[must_use = "dropping the relay stops it"]
 pub struct Relay {
     /// The address that diallers send to.
     pub address: SocketAddr,

@@ -220,5 +220,5 @@ async fn an_unusable_link_is_refused_with_the_reason() {
     let transport = bind(link.clone()).unwrap();
     assert!(refusal(link.clone()).contains("in use"));
     soon(Node { transport }.closed()).await;
-    bind(link).unwrap();
+    drop(bind(link).unwrap());
 }

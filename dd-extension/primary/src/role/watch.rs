@@ -6,6 +6,7 @@ use super::Role;
 
 /// The leaders of a role over time, from [`Role::watch`].
 #[derive(Debug)]
+#[must_use = "dropping this ends the subscription"]
 pub struct LeaderChanges {
     store: Store,
     role: FollowedRole,

@@ -48,6 +48,7 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// limit is low, such as the 1024 that many shells default to, further clients are rejected. Raise
 /// the limit to serve more clients.
 #[derive(Debug)]
+#[must_use = "keep this in a named variable, because dropping it stops the server"]
 pub struct RedisServer {
     local: SocketAddr,
     task: AbortHandle,

@@ -35,6 +35,7 @@ pub enum PresenceChange {
 /// The changes of each user alternate, starting with a join. Nothing queues up while the stream is
 /// not polled, so a slow consumer may miss a short visit altogether. Each stream keeps the names of
 /// the users in the room.
+#[must_use = "dropping this ends the subscription"]
 pub struct PresenceChanges {
     store: Weak<Inner>,
     subscription: SubscriptionAll<Connections>,
