@@ -261,3 +261,22 @@ fn retain_keeps_unknown_variants() {
     new.merge_encoded(&old.encode()).unwrap();
     assert!(new.view().iter().eq([Role::Writer]));
 }
+
+#[test]
+fn a_wrapper_has_the_shape_and_the_encodings_of_its_inner_element() {
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+    struct Name(String);
+    crdt_core::element_as!(Name as String, |name| name.0.clone(), Name);
+
+    fn encoded(element: &impl Element) -> Vec<u8> {
+        element.with_encoded(<[u8]>::to_vec)
+    }
+    let name = || Name("a\0b".to_owned());
+    assert_eq!(Shape::of::<OrSet<Name>>(), Shape::of::<OrSet<String>>());
+    assert_eq!(encoded(&name()), encoded(&name().0));
+    assert_eq!(Name::decode(&encoded(&name())), Some(name()));
+    // In a tuple, a string has another encoding.
+    let pair = encoded(&(name(), 7_u8));
+    assert_eq!(pair, encoded(&(name().0, 7_u8)));
+    assert_eq!(Element::decode(&pair), Some((name(), 7_u8)));
+}
