@@ -50,7 +50,8 @@ pub struct Key<T> {
 }
 
 impl<T> Key<T> {
-    /// Creates a key from a name that is known at compile time.
+    /// Creates a key from a name that is known at compile time. For any other, such as the result of
+    /// `format!`, use [`Key::of`].
     pub const fn new(name: &'static str) -> Self {
         Self {
             name: Cow::Borrowed(name),
