@@ -74,7 +74,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("http://{}/carts/ann", listener.local_addr()?);
     serve(listener, App::new(store)?, terminated()).await?;
     // After the last request, hand unreplicated writes to the peers. A node that will restart under
-    // a different name, as in a Kubernetes `Deployment`, should call `cluster.leave()` first.
+    // a different name, as in a Kubernetes `Deployment`, should set `leave_on_stop`.
     DD.stop().await?;
     Ok(())
 }

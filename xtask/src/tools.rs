@@ -8,6 +8,7 @@ const PROCESS_CHECKS: &[&str] = &[
     "crash",
     "failover",
     "workers",
+    "service",
     "carts",
     "broker",
     "recipes",

@@ -95,7 +95,7 @@ pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
     let selection: &[&str] = match program {
         // Their manifests explain why these are declared as examples.
         "lab" | "experiments" => &["--example"],
-        "workers" | "carts" | "over_mqtt" => &["--example"],
+        "workers" | "service" | "carts" | "over_mqtt" => &["--example"],
         // `dd-extension` has a binary of the same name.
         "dd-node" => &["--workspace", "--exclude=dd-extension", "--bin"],
         _ => &["--bin"],

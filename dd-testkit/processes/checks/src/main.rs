@@ -13,6 +13,7 @@ mod memory_limits;
 mod offline_list;
 mod recipes;
 mod redis_clients;
+mod service;
 mod status_page;
 mod upgrade;
 mod workers;
@@ -28,6 +29,7 @@ enum Command {
     Crash(crash::Crash),
     Failover(failover::Failover),
     Workers(workers::Workers),
+    Service(service::Service),
     Carts(carts::Carts),
     Broker(broker::Broker),
     Recipes(recipes::Recipes),
@@ -49,6 +51,7 @@ fn main() -> ExitCode {
         Command::Crash(crash) => crash.run(),
         Command::Failover(failover) => failover.run(),
         Command::Workers(workers) => workers.run(),
+        Command::Service(service) => service.run(),
         Command::Carts(carts) => carts.run(),
         Command::Broker(broker) => broker.run(),
         Command::Recipes(recipes) => recipes.run(),

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
 /// A network with one namespace and one address per host. Dropping it deletes the namespaces.
 pub struct Network {
@@ -26,6 +26,21 @@ fn ip(namespace: Option<&str>, lines: &str) -> Result<()> {
     drop(input);
     ensure!(child.wait()?.success(), "ip failed; it requires root");
     Ok(())
+}
+
+/// Moves the calling thread into `namespace`.
+#[cfg(target_os = "linux")]
+fn enter(namespace: &str) -> Result<()> {
+    let file = std::fs::File::open(format!("/run/netns/{namespace}"))?;
+    Ok(nix::sched::setns(
+        file,
+        nix::sched::CloneFlags::CLONE_NEWNET,
+    )?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn enter(_: &str) -> Result<()> {
+    anyhow::bail!("network namespaces need Linux")
 }
 
 impl Network {
@@ -85,6 +100,13 @@ impl Network {
     /// Runs a batch of `ip` commands on host `at`, one per line.
     pub fn configure(&self, at: usize, lines: &str) -> Result<()> {
         ip(Some(&self.name(at)), lines)
+    }
+
+    /// Runs `work` on host `at`. The sockets that it creates stay in that namespace.
+    pub fn run_on<T: Send>(&self, at: usize, work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+        let work = || enter(&self.name(at)).and_then(|()| work());
+        let result = std::thread::scope(|scope| scope.spawn(work).join());
+        result.map_err(|_| anyhow!("a thread on host {at} has panicked"))?
     }
 
     /// Takes the link of host `at` down, or brings it back up.

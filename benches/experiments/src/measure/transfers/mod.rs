@@ -176,8 +176,12 @@ fn start_nodes(path: &Path, program: PathBuf) -> Result<Cluster> {
 }
 
 fn over_tcp(path: &Path, megabytes: usize) -> Result<Duration> {
-    let listener = path.on_host(1, || Ok(TcpListener::bind((HOSTS[1], 0))?))?;
-    let mut sender = path.on_host(0, || Ok(TcpStream::connect(listener.local_addr()?)?))?;
+    let listener = path
+        .network
+        .run_on(1, || Ok(TcpListener::bind((HOSTS[1], 0))?))?;
+    let mut sender = path
+        .network
+        .run_on(0, || Ok(TcpStream::connect(listener.local_addr()?)?))?;
     SockRef::from(&sender).set_tcp_congestion(b"cubic")?;
     sender.set_write_timeout(Some(TIMEOUT))?;
     let (mut receiver, _) = listener.accept()?;
@@ -199,8 +203,8 @@ fn over_tcp(path: &Path, megabytes: usize) -> Result<Duration> {
 }
 
 fn between_nodes(path: &Path, cluster: &mut Cluster, megabytes: usize) -> Result<Duration> {
-    let mut writer = path.on_host(0, || cluster.ready_client(0))?;
-    let mut reader = path.on_host(1, || cluster.ready_client(1))?;
+    let mut writer = path.network.run_on(0, || cluster.ready_client(0))?;
+    let mut reader = path.network.run_on(1, || cluster.ready_client(1))?;
     let mut rng = Rng::new(1);
     let value = Vec::from_iter((0..VALUE_SIZE).map(|_| rng.below(256) as u8));
     let (count, start) = (megabytes * 1_000_000 / VALUE_SIZE, Instant::now());

@@ -5,7 +5,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::fs::File;
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,10 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use dd_processes::cluster::Network;
 use dd_testkit::Rng;
-use nix::sched::{CloneFlags, setns};
 use tun_tap::{Iface, Mode};
 
 /// The addresses of the two hosts.
@@ -65,7 +63,7 @@ impl Path {
     }
 
     fn add_device(&self, host: usize) -> Result<Iface> {
-        let device = self.on_host(host, || {
+        let device = self.network.run_on(host, || {
             // Otherwise TCP would never notice that the path drops large packets.
             std::fs::write("/proc/sys/net/ipv4/tcp_mtu_probing", "1")?;
             Iface::without_packet_info("path", Mode::Tun).context("creating a TUN device")
@@ -75,21 +73,6 @@ impl Path {
         let lines = format!("addr add {address}/24 dev path\nlink set path txqueuelen 20000 up\n");
         self.network.configure(host, &lines)?;
         Ok(device)
-    }
-
-    /// Runs `work` in the namespace of `host`. The sockets that it creates stay in there.
-    pub(super) fn on_host<T: Send>(
-        &self,
-        host: usize,
-        work: impl FnOnce() -> Result<T> + Send,
-    ) -> Result<T> {
-        let namespace = File::open(format!("/run/netns/{}", self.network.name(host)))?;
-        let work = || {
-            setns(namespace, CloneFlags::CLONE_NEWNET)?;
-            work()
-        };
-        let result = thread::scope(|scope| scope.spawn(work).join());
-        result.map_err(|_| anyhow!("a thread has panicked"))?
     }
 
     /// Drops packets of over `mtu` bytes from now on, without telling their sender.
