@@ -119,9 +119,9 @@ impl Transfers {
                 continue;
             }
             let (mut tcp, mut nodes) = (Vec::new(), vec![Vec::new(); programs.len()]);
-            for _ in 0..self.runs {
+            for run in 0..self.runs {
                 for (program, times) in programs.iter().zip(&mut nodes) {
-                    let path = Path::new(case.path)?;
+                    let path = Path::new(case.path, run.into())?;
                     let mut cluster = start_nodes(&path, program.clone())?;
                     if let Some(mtu) = case.later_mtu {
                         path.shrink_mtu(mtu);

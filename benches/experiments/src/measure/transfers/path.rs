@@ -47,7 +47,8 @@ struct Shared {
 }
 
 impl Path {
-    pub(super) fn new(conditions: Conditions) -> Result<Self> {
+    /// Creates a path on which `seed` picks the packets that are lost or late.
+    pub(super) fn new(conditions: Conditions, seed: u64) -> Result<Self> {
         let mut path = Self {
             network: Network::new(HOSTS.len())?,
             shared: Arc::new(Shared {
@@ -58,7 +59,9 @@ impl Path {
         };
         let devices = [path.add_device(0)?, path.add_device(1)?];
         let shared = Arc::clone(&path.shared);
-        path.thread = Some(thread::spawn(move || carry(&devices, conditions, &shared)));
+        path.thread = Some(thread::spawn(move || {
+            carry(&devices, conditions, Rng::new(seed), &shared)
+        }));
         Ok(path)
     }
 
@@ -91,9 +94,9 @@ impl Drop for Path {
 }
 
 /// Carries packets between `devices` until the path is closed.
-fn carry(devices: &[Iface; 2], path: Conditions, shared: &Shared) -> Result<()> {
+fn carry(devices: &[Iface; 2], path: Conditions, mut rng: Rng, shared: &Shared) -> Result<()> {
     let millis = |count: u32| Duration::from_millis(count.into());
-    let (mut rng, mut buffer) = (Rng::new(1), [0; MTU]);
+    let mut buffer = [0; MTU];
     let mut busy_until = [Instant::now(); 2];
     // Each packet with its arrival time and receiver. The bottleneck's queue bounds their number.
     let mut in_transit = BinaryHeap::new();
