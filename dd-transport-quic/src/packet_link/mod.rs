@@ -112,7 +112,8 @@ impl PacketLink {
     /// Like [`new`](Self::new), for packets of up to `packet_size` bytes, from 1200 to 65 527. Two
     /// nodes use the smaller of their sizes.
     ///
-    /// With a broker or a byte stream, 16 384 saves much CPU time on large transfers.
+    /// With a broker or a byte stream, 16 384 saves much CPU time on large transfers. A packet and
+    /// its topic must fit the broker's message limit, or the broker may keep disconnecting the node.
     pub fn with_packet_size(
         address: impl Into<String>,
         packet_size: u16,
