@@ -23,6 +23,7 @@ use self::record::{ContextHash, Record, Replay};
 use crate::checksummed::Kind;
 use crate::collection::Collector;
 use crate::context_index::ContextIndex;
+use crate::guard::Guard;
 use crate::saved_format::LoadError;
 use crate::sync::Peers;
 use crate::types::shape::Shape;
@@ -240,16 +241,17 @@ impl End {
 }
 
 /// Reads the output of `Causal::save` or `Causal::encode`.
-type Decode<'a> = &'a dyn Fn(&[u8]) -> Result<(Untyped, Peers), LoadError>;
+type Decode<'a> = &'a dyn Fn(&[u8], &mut dyn Guard) -> Result<(Untyped, Peers), LoadError>;
 
 /// Loads `file`, without a last record that a crash has torn. It may also be a plain saved value.
 pub(crate) fn load(
     file: &[u8],
     shape: &Shape,
     decode: Decode<'_>,
+    guard: &mut dyn Guard,
 ) -> Result<(Untyped, Peers, Journal), LoadError> {
     if !frame::begins(file) {
-        let (value, peers) = decode(file)?;
+        let (value, peers) = decode(file, guard)?;
         let journal = Journal::of(&value, None);
         return Ok((value, peers, journal));
     }
@@ -259,7 +261,7 @@ pub(crate) fn load(
         Kind::Record.open(shape, saved)?;
         return Err(LoadError::ForeignRecord { offset: 0 });
     }
-    let (mut value, mut peers) = decode(saved)?;
+    let (mut value, mut peers) = decode(saved, guard)?;
     let mut cost = Cost::of_saved_value(frames.offset(), &value.store);
     let mut replay = Replay::new(&value.store);
     let end = loop {
@@ -268,7 +270,7 @@ pub(crate) fn load(
             .next()
             .and_then(|envelope| envelope.map(|it| Kind::Record.open(shape, it)).transpose());
         let unit = match record {
-            Ok(Some(record)) => replay.apply(&mut value, record, offset)?,
+            Ok(Some(record)) => replay.apply(&mut value, record, offset, guard)?,
             Ok(None) => break offset,
             Err(LoadError::Checksum) => {
                 let offset = offset as u64;

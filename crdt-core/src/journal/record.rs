@@ -27,6 +27,7 @@ use dd_crdt_kernel::{DotStore, Unit};
 use crate::checksummed::hash;
 use crate::collection::{Collector, collect_below_floor};
 use crate::context_index::ContextIndex;
+use crate::guard::Guard;
 use crate::saved_format::LoadError;
 use crate::sync::{MAX_SAVED_PEERS, Peers, decode_events, encode_events};
 use crate::untyped::Untyped;
@@ -150,6 +151,7 @@ impl<'a> Replay<'a> {
         value: &mut Untyped,
         mut r: Reader<'a>,
         offset: usize,
+        guard: &mut dyn Guard,
     ) -> Result<Unit, LoadError> {
         if r.array()? != self.context_hash.0.to_le_bytes() {
             let offset = offset as u64;
@@ -163,6 +165,7 @@ impl<'a> Replay<'a> {
         let peers = (0..r.count()?).map(|_| Ok((r.bytes()?, r.bytes()?)));
         let peers = peers.collect::<Result<Vec<_>, DecodeError>>()?;
         let unit = decode_unit(r, &index, &entries)?;
+        guard.check_unit(&unit)?;
         let only_grows = |(id, seqs)| base.get(id).is_none_or(|old| old.is_subset(seqs));
         if !entries.seals().is_empty() || !entries.iter().all(only_grows) {
             return Err(DecodeError::Invalid("context of a record").into());

@@ -51,7 +51,8 @@ pub enum DocumentError {
         /// The maximum length in bytes.
         max: usize,
     },
-    /// The change would make the document larger than the store's payload limit.
+    /// The change would make the document larger than the store's payload limit. Or its keys and
+    /// elements would take 64 MiB more memory than the request and the stored document together.
     #[error(
         "the document would have {len} bytes, and the maximum is {max}: remove data from it, split \
          it, or raise the payload limit in `StoreConfig::limits`"

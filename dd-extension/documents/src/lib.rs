@@ -13,13 +13,14 @@
 // * `untyped` opens a document for one call, and stores what the call has changed.
 // * `cache` keeps the working copies, and `reports` their problems.
 // * `working_copy` follows the records of one document, and turns a change into a new one.
-// * `merged` computes a value from records.
+// * `limits` decides what a request may add, and `merged` computes a value from records.
 // * `stored` reads and writes a document's key, and `record` is the format.
 
 mod cache;
 mod documents;
 mod error;
 mod janitor;
+mod limits;
 mod merged;
 mod record;
 mod reports;

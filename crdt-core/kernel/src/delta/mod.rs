@@ -3,6 +3,7 @@
 pub(super) mod atomic_group;
 pub(super) mod atomic_groups;
 pub(super) mod codec;
+pub(super) mod expansion;
 pub(super) mod reader;
 pub(super) mod sibling_codec;
 pub(super) mod unit;

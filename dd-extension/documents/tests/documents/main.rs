@@ -4,6 +4,7 @@
 
 mod calls;
 mod deletes;
+mod expansion;
 mod format;
 mod limits;
 mod model;
