@@ -9,7 +9,8 @@ use dd_crdt_encoding::Name;
 use dd_crdt_kernel::{ChangeObserver, DotStore, EntryRef, ValueRef};
 use siphasher::sip::SipHasher13;
 
-/// Keeps a store's sum equal to the sum of the hashes of its live entries.
+/// Keeps the high half of a store's sum equal to the sum of the hashes of its live entries, and the
+/// low half to the total length of their paths.
 ///
 /// It does nothing until the digest is first read, so a value that never syncs does not pay for it.
 #[derive(Clone, Default)]
@@ -20,11 +21,20 @@ pub(crate) struct Digest {
 impl Digest {
     /// Returns the digest of `store`, whose changes this must have observed.
     pub(crate) fn get(&mut self, store: &mut DotStore) -> u64 {
+        (self.sum(store) >> 64) as u64
+    }
+
+    /// Returns the bytes of all paths that the digest of `store` hashes.
+    pub(crate) fn path_bytes(&mut self, store: &mut DotStore) -> u64 {
+        self.sum(store) as u64
+    }
+
+    fn sum(&mut self, store: &mut DotStore) -> u128 {
         if !self.is_current {
             self.is_current = true;
             store.recompute_sum(self);
         }
-        store.sum() as u64
+        store.sum()
     }
 
     /// Records that the store has changed without being observed.
@@ -43,8 +53,9 @@ impl ChangeObserver for Digest {
         if !self.is_current {
             return 0;
         }
-        let [old, new] = [old, new].map(|entry| entry.map_or(0, |entry| hash_entry(path, entry)));
-        new.wrapping_sub(old).into()
+        let len: usize = path.iter().map(|name| name.len()).sum();
+        let amount = |entry| u128::from(hash_entry(path, entry)) << 64 | len as u128;
+        new.map_or(0, amount).wrapping_sub(old.map_or(0, amount))
     }
 }
 

@@ -3,7 +3,7 @@
 use dd_crdt_encoding::codec::{DecodeError, Reader};
 use dd_crdt_kernel::{Expansion, Unit};
 
-use crate::VersionVector;
+use crate::{Context, VersionVector};
 
 /// Sees all events before they enter a tree. An error refuses them.
 ///
@@ -33,18 +33,22 @@ pub struct Allowance {
     pub max: Expansion,
     /// What has been counted so far.
     pub used: Expansion,
+    known: Context,
 }
 
 impl Allowance {
-    /// Creates an allowance of which nothing is used.
-    pub fn new(max: Expansion) -> Self {
-        let used = Expansion::default();
-        Self { max, used }
+    /// Creates an allowance for a receiver with the context `known`.
+    pub fn new(max: Expansion, known: &Context) -> Self {
+        Self {
+            max,
+            used: Expansion::default(),
+            known: known.clone(),
+        }
     }
 
     /// Returns `true` if the events were refused.
     pub fn is_exceeded(&self) -> bool {
-        self.used.names > self.max.names
+        self.used.names > self.max.names || self.used.new_paths > self.max.new_paths
     }
 
     fn check(&self) -> Result<(), DecodeError> {
@@ -57,14 +61,14 @@ impl Allowance {
 
 impl Guard for Allowance {
     fn check_unit(&mut self, unit: &Unit) -> Result<(), DecodeError> {
-        self.used.add(unit);
+        self.used.add(unit, &self.known);
         self.check()
     }
 
     fn check_whole(&mut self, mut contents: Reader<'_>) -> Result<(), DecodeError> {
         // Otherwise the decoder fails before it builds anything, and reports why.
         if VersionVector::decode(&mut contents).is_ok() {
-            self.used.add_encoded(contents);
+            self.used.add_encoded(contents, &self.known);
         }
         self.check()
     }

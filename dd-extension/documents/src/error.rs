@@ -51,11 +51,12 @@ pub enum DocumentError {
         /// The maximum length in bytes.
         max: usize,
     },
-    /// The change would make the document larger than the store's payload limit. Or its keys and
+    /// The change would make the document larger than its
+    /// [size limit](crate::Documents::with_max_size) or the store's payload limit. Or its keys and
     /// elements would take 64 MiB more memory than the request and the stored document together.
     #[error(
         "the document would have {len} bytes, and the maximum is {max}: remove data from it, split \
-         it, or raise the payload limit in `StoreConfig::limits`"
+         it, or raise `Documents::with_max_size` or the payload limit in `StoreConfig::limits`"
     )]
     TooLarge {
         /// The size in bytes that the document would have.

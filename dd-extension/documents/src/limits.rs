@@ -1,19 +1,100 @@
-//! What a request may add to a document.
+//! What a request or an update may add to a document.
+//!
+//! There are three checks, each before the work that it protects:
+//!
+//! 1. The length of a request, before it is decoded.
+//! 2. Its names and paths, before a tree is built from them.
+//! 3. The size of the resulting draft, before that is encoded.
+//!
+//! None applies to records that are already in the store.
 
 use crdt_core::kernel::{Allowance, Expansion, UntypedValue};
 
 use crate::error::DocumentError;
 
+/// How many times the size of the largest document a request may have. The changes of a long
+/// absence are encoded less compactly than a whole value, and a saved file has records too.
+const REQUEST_FACTOR: usize = 2;
+/// Length in bytes of a request that no size limit forbids. A device also sends the tombstones that
+/// the nodes have collected.
+const MIN_MAX_REQUEST: usize = 1 << 20;
 /// Size in bytes by which the names in a request may exceed the request and the stored value.
 /// Only long names that repeat under many keys come near it.
 const MAX_EXTRA_NAMES: usize = 64 << 20;
+/// Size in bytes by which removing one entry may enlarge a document that is far above its limit.
+/// That is enough for a tombstone and a new replica ID.
+const MAX_GROWTH_PER_REMOVAL: usize = 1024;
 
-/// Returns the allowance for a request of `len` bytes to the document `stored`. It leaves room for
-/// all of that document, which a device may send back.
-pub(crate) fn allowance(stored: &UntypedValue, len: usize) -> Allowance {
-    Allowance::new(Expansion {
-        names: len + stored.heap_bytes() + MAX_EXTRA_NAMES,
-    })
+/// The limits of one handle, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    /// The store's limit for a record, and so for a saved value.
+    pub(crate) max_record: usize,
+    /// The service's limit for the [size](UntypedValue::size) of a value.
+    pub(crate) max_size: usize,
+}
+
+impl Limits {
+    /// Returns the maximum length of a request to a document of `size` bytes.
+    pub(crate) fn max_request(self, size: usize) -> usize {
+        let of = |size: usize| size.saturating_mul(REQUEST_FACTOR);
+        of(self.max_size.max(size))
+            .max(MIN_MAX_REQUEST)
+            .min(of(self.max_record))
+    }
+
+    /// Checks the length `len` of a request to the document `stored`, and returns its allowance.
+    /// That leaves room for all of the document, which a device may send back.
+    pub(crate) fn allowance(
+        self,
+        stored: &UntypedValue,
+        len: usize,
+    ) -> Result<Allowance, DocumentError> {
+        let size = stored.clone().size();
+        let max = self.max_request(size);
+        if len > max {
+            return Err(DocumentError::RequestTooLarge { len, max });
+        }
+        let max = Expansion {
+            names: len + stored.heap_bytes() + MAX_EXTRA_NAMES,
+            // With more, `check_draft` would fail even if the request removed all else.
+            new_paths: size.saturating_add(self.max_size.saturating_mul(2)),
+        };
+        Ok(Allowance::new(max, stored.context()))
+    }
+
+    /// Fails if the events of a request were refused for exceeding `allowance`.
+    pub(crate) fn check_allowance(self, allowance: &Allowance) -> Result<(), DocumentError> {
+        check_names(allowance)?;
+        match allowance.is_exceeded() {
+            true => Err(self.too_large(allowance.used.new_paths)),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if `draft` is above the size limit, unless it only differs from `stored` by a removal.
+    pub(crate) fn check_draft(
+        self,
+        stored: &UntypedValue,
+        draft: &mut UntypedValue,
+    ) -> Result<(), DocumentError> {
+        let size = draft.size();
+        if size <= self.max_size || !stored.differs_from(draft) {
+            return Ok(());
+        }
+        let removed = stored.entries().saturating_sub(draft.entries());
+        let growth = size.saturating_sub(stored.clone().size());
+        let may_grow = size / 2 < self.max_size || growth / MAX_GROWTH_PER_REMOVAL < removed;
+        match is_removal(stored, draft, may_grow) {
+            true => Ok(()),
+            false => Err(self.too_large(size)),
+        }
+    }
+
+    fn too_large(self, len: usize) -> DocumentError {
+        let max = self.max_size;
+        DocumentError::TooLarge { len, max }
+    }
 }
 
 /// Fails if the names in a request have exceeded `allowance`.
@@ -23,4 +104,10 @@ pub(crate) fn check_names(allowance: &Allowance) -> Result<(), DocumentError> {
         true => Ok(()),
         false => Err(DocumentError::TooLarge { len, max }),
     }
+}
+
+/// Returns `true` if `draft` is smaller than `stored`. If it `may_grow`, fewer entries are enough,
+/// because a tombstone can be larger than its entry until it is collected.
+pub(crate) fn is_removal(stored: &UntypedValue, draft: &UntypedValue, may_grow: bool) -> bool {
+    draft.heap_bytes() < stored.heap_bytes() || may_grow && draft.entries() < stored.entries()
 }

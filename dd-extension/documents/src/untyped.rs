@@ -12,6 +12,7 @@ use dd_store::{Key, Keys, Store, StoreError};
 use crate::LOG_TARGET;
 use crate::cache::{Cache, Slot};
 use crate::error::{DocumentError, Unmerged};
+use crate::limits::Limits;
 use crate::record::Records;
 use crate::reports::Reports;
 use crate::stored::{Stored, Upkeep, Write};
@@ -159,8 +160,9 @@ impl Document<'_> {
         self.draft.edit(replica, self.current.peers, call)
     }
 
-    /// Writes the changes of the draft to the store.
-    pub(crate) fn commit(&mut self) -> Result<(), DocumentError> {
+    /// Writes the changes of the draft to the store, if they are within `limits`.
+    pub(crate) fn commit(&mut self, limits: Limits) -> Result<(), DocumentError> {
+        limits.check_draft(&self.current.merged.value, &mut self.draft)?;
         let (shape, max) = (&self.untyped.shape, self.untyped.max_record);
         let write = self.current.write_for(&mut self.draft, shape, max)?;
         write.map_or(Ok(()), |write| self.write(&write))

@@ -10,6 +10,7 @@ use crdt_core::{ReplicaId, Shape, holds};
 use dd_store::Snapshot;
 
 use crate::error::{DocumentError, MAX_UNMERGED_RECORDS};
+use crate::limits::is_removal;
 use crate::merged::{Merged, RECORD_OVERHEAD};
 use crate::record::{Changes, RecordId, Records, Whole};
 use crate::stored::Write;
@@ -186,7 +187,7 @@ impl Current<'_> {
         match self.compaction(draft, shape, max) {
             // Concurrent edits can together exceed the limit. Let users remove data then.
             Err(DocumentError::TooLarge { len, .. })
-                if changes.is_some() && self.is_removal(draft, len / 2 < max) =>
+                if changes.is_some() && is_removal(&merged.value, draft, len / 2 < max) =>
             {
                 Ok(changes)
             }
@@ -198,13 +199,6 @@ impl Current<'_> {
         let error = || DecodeError::Invalid("the number of a record").into();
         let id = self.merged.next_id(self.author.writer);
         id.ok_or_else(|| DocumentError::Unreadable(error()))
-    }
-
-    /// Returns `true` if `draft` is smaller than the merged value. If it `may_grow`, fewer entries
-    /// are enough, because a tombstone can be larger than its entry until it is collected.
-    fn is_removal(&self, draft: &UntypedValue, may_grow: bool) -> bool {
-        let before = &self.merged.value;
-        draft.heap_bytes() < before.heap_bytes() || may_grow && draft.entries() < before.entries()
     }
 
     /// Returns `true` if a whole value should replace the records, instead of a record of `len`

@@ -10,6 +10,7 @@ mod limits;
 mod model;
 mod raw;
 mod rules;
+mod size_limit;
 
 use std::time::Duration;
 

@@ -1,0 +1,121 @@
+//! The limit of `with_max_size`.
+
+use crdt_core::{OrMap, OrSet};
+use dd_testkit::Rng;
+
+use super::*;
+
+const MAX_SIZE: usize = 100_000;
+
+fn limited<T: Crdt>(store: &Store) -> Documents<T> {
+    open(store).with_max_size(MAX_SIZE)
+}
+
+#[track_caller]
+fn assert_too_large<T: std::fmt::Debug>(result: Result<T, DocumentError>) {
+    let is_refused = matches!(result, Err(DocumentError::TooLarge { max: MAX_SIZE, .. }));
+    assert!(is_refused, "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_call_that_writes_is_limited() {
+    let cluster = one_node(StoreConfig::default()).await;
+    let store = cluster.store("a");
+    let (node, mut phone) = (limited::<Notes>(&store), device(1));
+    let half = "x".repeat(MAX_SIZE / 2);
+    write(&mut phone, 1, &half);
+    sync(&mut phone, &node).unwrap();
+    let before = raw::all(&store);
+    write(&mut phone, 2, &half);
+    assert_too_large(sync(&mut phone, &node.clone()));
+    assert_too_large(node.merge(NAME, &phone.save()));
+    assert_too_large(node.update(NAME, |notes| notes.insert(&2, &half)));
+    assert_eq!(raw::all(&store), before);
+
+    phone.update(|notes| notes.remove(&1)).unwrap();
+    sync(&mut phone, &node).unwrap();
+    assert_eq!(keys(&node), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_key_counts_for_each_element_below_it() {
+    let cluster = one_node(StoreConfig::default()).await;
+    let node = limited::<OrMap<String, OrSet<u32>>>(&cluster.store("a"));
+    let (mut phone, key) = (device::<OrMap<String, OrSet<u32>>>(1), "x".repeat(1000));
+    let mut add = |elements: std::ops::Range<u32>| {
+        let added = phone.update(|all| elements.for_each(|it| _ = all.entry(&key).insert(&it)));
+        added.unwrap();
+        sync(&mut phone, &node)
+    };
+    add(0..90).unwrap();
+    assert_too_large(add(90..110));
+    // These are refused before they are merged, so the error only counts the new paths.
+    let len = 1000 * (key.len() + size_of::<u32>());
+    let max = MAX_SIZE;
+    assert_eq!(add(110..1090), Err(DocumentError::TooLarge { len, max }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_document_at_the_limit_is_accepted_whole() {
+    type Cards = OrMap<u64, LwwMap<u8, String>>;
+    for seed in 0..8 {
+        let cluster = one_node(StoreConfig::default()).await;
+        let (store, mut rng) = (cluster.store("a"), Rng::new(seed));
+        let node = limited::<Cards>(&store);
+        let (mut next, mut refusals) = (0, 0);
+        while refusals < 50 {
+            next += 1;
+            let card = [next, rng.next_u64(), rng.next_u64() % 50][seed as usize % 3];
+            let (field, text) = (rng.below(40) as u8, "x".repeat(rng.below(40 << seed)));
+            let result = node.update(NAME, |cards| cards.entry(&card).insert(&field, &text));
+            refusals += usize::from(result.is_err());
+        }
+        let mut phone = device(1);
+        sync(&mut phone, &node).unwrap();
+        store.delete(&raw::key()).unwrap();
+        sync(&mut phone, &node).unwrap();
+        assert!(node.get(NAME).unwrap().view() == phone.view());
+        node.merge("copy", &phone.save()).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_document_far_above_the_limit_opens_syncs_and_shrinks() {
+    let cluster = three_nodes().await;
+    let unlimited = open::<OrSet<u32>>(&cluster.store("a"));
+    let node = limited::<OrSet<u32>>(&cluster.store("b"));
+    let fill = unlimited.update(NAME, |set| (0..30_000).for_each(|it| _ = set.insert(&it)));
+    fill.unwrap();
+    cluster.converged().await;
+    let mut phone = device(1);
+    sync(&mut phone, &node).unwrap();
+    sync(&mut phone, &node).unwrap();
+    node.merge(NAME, &phone.save()).unwrap();
+    assert_too_large(node.update(NAME, |set| set.insert(&30_000)));
+
+    // The tombstone and the new ID take more than the element.
+    phone.update(|set| set.remove(&0)).unwrap();
+    sync(&mut phone, &node).unwrap();
+    assert_eq!(node.get(NAME).unwrap().view().len(), 29_999);
+    node.update(NAME, |set| set.clear()).unwrap();
+    node.update(NAME, |set| set.insert(&30_000)).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_request_limit_follows_the_size_limit_and_the_stored_document() {
+    let cluster = one_node(StoreConfig::default()).await;
+    let unlimited = open::<Notes>(&cluster.store("a"));
+    let with = |bytes| unlimited.clone().with_max_size(bytes);
+    let sizes = [0, 4 << 20, 1 << 30].map(|bytes| with(bytes).max_request_size());
+    assert_eq!(sizes, [1 << 20, 8 << 20, unlimited.max_request_size()]);
+
+    let mut phone = device(1);
+    write(&mut phone, 1, &"x".repeat(2 << 20));
+    let refused = with(MAX_SIZE).merge(NAME, &phone.save());
+    assert!(matches!(
+        refused,
+        Err(DocumentError::RequestTooLarge { .. })
+    ));
+    unlimited.merge(NAME, &phone.save()).unwrap();
+    with(MAX_SIZE).merge(NAME, &phone.save()).unwrap();
+}
