@@ -29,7 +29,7 @@ mod subscription;
 mod untyped;
 mod working_copy;
 
-pub use documents::Documents;
+pub use documents::{Documents, ReadOnlyResponse};
 pub use error::{DocumentError, MAX_UNMERGED_RECORDS, Unmerged};
 pub use subscription::DocumentSubscription;
 

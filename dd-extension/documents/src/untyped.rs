@@ -168,6 +168,16 @@ impl Document<'_> {
         write.map_or(Ok(()), |write| self.write(&write))
     }
 
+    /// Drops the changes of the draft, and returns whether it had any.
+    pub(crate) fn discard(&mut self) -> bool {
+        let stored = &self.current.merged.value;
+        stored.differs_from(&mut std::mem::replace(&mut self.draft, stored.clone()))
+    }
+
+    pub(crate) fn key(&self) -> &Key<Records> {
+        self.stored.key
+    }
+
     fn write(&mut self, write: &Write) -> Result<(), DocumentError> {
         self.stored.write(write)?;
         self.current.author.mark_stored(write);

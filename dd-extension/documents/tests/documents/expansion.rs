@@ -37,8 +37,9 @@ mod slow {
             sync(&mut phone, &node).unwrap();
             let (before, long) = (raw::all(&store), "x".repeat(LONG_TAG));
             tag(&mut phone, 0..CARDS, &long);
-            assert_too_large(sync(&mut phone, &node));
-
+            let (name, request) = (phone.replica().to_string(), phone.sync_message("server"));
+            assert_too_large(node.sync(NAME, &name, &request));
+            assert_too_large(node.sync_read_only(NAME, &name, &request));
             assert_eq!(raw::all(&store), before);
 
             // The node does not suspect the device, whose changes are accepted once they fit.

@@ -11,6 +11,7 @@ mod model;
 mod raw;
 mod rules;
 mod size_limit;
+mod viewers;
 
 use std::time::Duration;
 
