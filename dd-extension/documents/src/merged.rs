@@ -239,6 +239,11 @@ impl Merged {
         self.heads.insert(id);
     }
 
+    /// Returns `true` if there are no records.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.records.exists()
+    }
+
     /// Returns `true` if the value includes the record `id`.
     pub(crate) fn has(&self, id: RecordId) -> bool {
         self.latest.get(&id.writer) >= Some(&id.number)

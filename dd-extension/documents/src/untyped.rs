@@ -147,8 +147,7 @@ impl UntypedDocuments {
             if document.current.merged.sizes.other_wholes == 0 {
                 return Ok(());
             }
-            let (draft, max) = (&document.draft, self.max_record);
-            document.write(&document.current.compaction(draft, &self.shape, max)?)
+            document.write_whole()
         })
     }
 }
@@ -166,6 +165,20 @@ impl Document<'_> {
         let (shape, max) = (&self.untyped.shape, self.untyped.max_record);
         let write = self.current.write_for(&mut self.draft, shape, max)?;
         write.map_or(Ok(()), |write| self.write(&write))
+    }
+
+    /// Replaces the records with the value, without the tombstones that it does not need.
+    pub(crate) fn compact(&mut self) -> Result<(), DocumentError> {
+        if self.current.merged.is_empty() {
+            return Ok(());
+        }
+        self.draft.collect_all();
+        self.write_whole()
+    }
+
+    fn write_whole(&mut self) -> Result<(), DocumentError> {
+        let (shape, max) = (&self.untyped.shape, self.untyped.max_record);
+        self.write(&self.current.compaction(&self.draft, shape, max)?)
     }
 
     /// Drops the changes of the draft, and returns whether it had any.

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod calls;
+mod compaction;
 mod deletes;
 mod expansion;
 mod format;
