@@ -9,6 +9,7 @@
 // The modules, each of which only uses those below it. `docs/design/documents.md` has the rules.
 //
 // * `documents` and `subscription` are the public API.
+// * `shared_reads` reads a document once for all of its subscribers.
 // * `janitor` drops the late records of deleted documents, and merges concurrent compactions.
 // * `untyped` opens a document for one call, and stores what the call has changed.
 // * `cache` keeps the working copies, and `reports` their problems.
@@ -24,6 +25,7 @@ mod limits;
 mod merged;
 mod record;
 mod reports;
+mod shared_reads;
 mod stored;
 mod subscription;
 mod untyped;

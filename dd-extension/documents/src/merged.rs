@@ -27,7 +27,7 @@ const WAITING_BYTES: usize = 512;
 /// The value of a set of records.
 #[derive(Clone)]
 pub(crate) struct Merged {
-    records: Snapshot<Records>,
+    pub(crate) records: Snapshot<Records>,
     pub(crate) value: UntypedValue,
     /// The number of each writer's latest merged record.
     latest: BTreeMap<u64, u64>,
@@ -237,11 +237,6 @@ impl Merged {
             }
         }
         self.heads.insert(id);
-    }
-
-    /// Returns `true` if there are no records.
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.records.exists()
     }
 
     /// Returns `true` if the value includes the record `id`.

@@ -5,17 +5,18 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use crdt_core::{CausalSnapshot, Crdt};
-use dd_store::{Closer, Key, StoreError, Subscription};
+use dd_store::{Closer, Key, Store, StoreError, Subscription};
 
 use crate::error::DocumentError;
 use crate::record::Records;
-use crate::untyped::UntypedDocuments;
+use crate::shared_reads::{Reader, SharedReads};
 
 /// The values of one document. See [`Documents::subscribe`](crate::Documents::subscribe). Drop it to
 /// unsubscribe.
 #[must_use = "dropping this ends the subscription"]
 pub struct DocumentSubscription<T> {
-    untyped: Arc<UntypedDocuments>,
+    store: Store,
+    reader: Reader,
     records: Subscription<Records>,
     /// The digest of the last delivered value.
     delivered: Option<u64>,
@@ -25,13 +26,12 @@ pub struct DocumentSubscription<T> {
 }
 
 impl<T: Crdt> DocumentSubscription<T> {
-    pub(crate) fn new(
-        untyped: Arc<UntypedDocuments>,
-        key: &Key<Records>,
-    ) -> Result<Self, StoreError> {
+    pub(crate) fn new(reads: &Arc<SharedReads>, key: &Key<Records>) -> Result<Self, StoreError> {
+        let store = reads.untyped.store.clone();
         Ok(Self {
-            records: untyped.store.subscribe(key)?,
-            untyped,
+            records: store.subscribe(key)?,
+            reader: reads.reader(key),
+            store,
             delivered: None,
             is_outdated: false,
             value: PhantomData,
@@ -41,8 +41,9 @@ impl<T: Crdt> DocumentSubscription<T> {
     /// Waits for the next value. The first call returns the current one, once the store is ready.
     ///
     /// Changes between two calls are coalesced. To see them, compare two values with `differences`.
-    /// This reads the document on the runtime's blocking pool, and yields the errors of
-    /// [`get`](crate::Documents::get). [`DocumentError::Deleted`] is the last item.
+    /// One read on the runtime's blocking pool serves all subscribers of the document. This yields
+    /// the errors of [`get`](crate::Documents::get), of which [`DocumentError::Deleted`] is the last
+    /// item.
     ///
     /// Also returns `None` once the store has stopped or the subscription is
     /// [closed](Self::closer). Cancel-safe.
@@ -52,10 +53,8 @@ impl<T: Crdt> DocumentSubscription<T> {
                 self.records.next().await?;
                 self.is_outdated = true;
             }
-            self.untyped.store.ready().await.ok()?;
-            let (untyped, key) = (Arc::clone(&self.untyped), self.records.key().clone());
-            let read = move || untyped.open(&key, |document| Ok(document.value().clone()));
-            let read = self.untyped.store.by_bytes().run_blocking(read).await?;
+            self.store.ready().await.ok()?;
+            let read = self.reader.read().await;
             self.is_outdated = matches!(read, Err(DocumentError::NotReady));
             match read {
                 Ok(mut value) => {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crdt_core::kernel::{SyncPeers, UntypedValue};
 use crdt_core::{Causal, Crdt, Shape};
-use dd_store::{Key, Keys, Store, StoreError};
+use dd_store::{Key, Keys, Snapshot, Store, StoreError};
 
 use crate::LOG_TARGET;
 use crate::cache::{Cache, Slot};
@@ -169,7 +169,7 @@ impl Document<'_> {
 
     /// Replaces the records with the value, without the tombstones that it does not need.
     pub(crate) fn compact(&mut self) -> Result<(), DocumentError> {
-        if self.current.merged.is_empty() {
+        if !self.records().exists() {
             return Ok(());
         }
         self.draft.collect_all();
@@ -185,6 +185,11 @@ impl Document<'_> {
     pub(crate) fn discard(&mut self) -> bool {
         let stored = &self.current.merged.value;
         stored.differs_from(&mut std::mem::replace(&mut self.draft, stored.clone()))
+    }
+
+    /// Returns the records from which the stored value was computed.
+    pub(crate) fn records(&self) -> &Snapshot<Records> {
+        &self.current.merged.records
     }
 
     pub(crate) fn key(&self) -> &Key<Records> {

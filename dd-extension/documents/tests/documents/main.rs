@@ -12,6 +12,7 @@ mod model;
 mod raw;
 mod rules;
 mod size_limit;
+mod subscribers;
 mod viewers;
 
 use std::time::Duration;
