@@ -36,6 +36,7 @@ const NAME: &str = "tasks";
 const CACHE_SIZE: usize = 1 << 30;
 /// The time that a request of a device takes.
 const ROUND_TRIP: Duration = Duration::from_millis(50);
+const UNSTEADY_EDITS: usize = 10;
 
 /// A document, and how it is edited.
 #[derive(Clone, Copy)]
@@ -48,6 +49,8 @@ struct Workload {
     is_contended: bool,
     /// Whether each device always uses the same node.
     is_sticky: bool,
+    /// Whether devices restart and nodes lose their caches, every `UNSTEADY_EDITS`.
+    is_unsteady: bool,
 }
 
 /// Sizes are in bytes.
@@ -167,6 +170,11 @@ async fn measure(workload: Workload) -> Result<Costs> {
     let (mut times, mut allocations) = (Vec::<Duration>::new(), Vec::<usize>::new());
     for edit in 0..workload.edits {
         let (at, random) = (bench.rng.below(DEVICES), bench.rng.next_u64());
+        if workload.is_unsteady && edit % UNSTEADY_EDITS == 0 {
+            devices[at] = Causal::load(&devices[at].save(), ReplicaId::new(random, 0))?;
+            let node = bench.rng.below(NODES.len());
+            bench.nodes[node] = open(&bench.cluster.store(NODES[node]), CACHE_SIZE);
+        }
         let task = if workload.is_contended { 0 } else { random };
         set_title(&mut devices[at], task % workload.tasks, random)?;
         let first = bench.requests.len();
@@ -204,22 +212,40 @@ fn plain(tasks: u64, edits: usize) -> Workload {
         ids: 0,
         is_contended: false,
         is_sticky: false,
+        is_unsteady: false,
+    }
+}
+
+fn aged(ids: u64) -> Workload {
+    Workload {
+        ids,
+        ..plain(1000, 2000)
     }
 }
 
 fn main() -> Result {
-    let old = |is_sticky, is_contended| Workload {
-        ids: 1000,
-        is_sticky,
-        is_contended,
-        ..plain(1000, if is_contended { 200 } else { 2000 })
+    let unsteady = |ids| Workload {
+        is_unsteady: true,
+        ..aged(ids)
+    };
+    let sticky = Workload {
+        is_sticky: true,
+        ..aged(1000)
+    };
+    let contended = Workload {
+        is_contended: true,
+        edits: 200,
+        ..aged(1000)
     };
     for (name, workload) in [
         ("1000 tasks", plain(1000, 4000)),
         ("10 000 tasks", plain(10_000, 20_000)),
-        ("1000 IDs", old(false, false)),
-        ("1000 IDs, one node per device", old(true, false)),
-        ("an entry that 1000 IDs have overwritten", old(false, true)),
+        ("1000 IDs", aged(1000)),
+        ("1000 IDs, one node per device", sticky),
+        ("1000 IDs, with restarts and evictions", unsteady(1000)),
+        ("4000 IDs", aged(4000)),
+        ("4000 IDs, with restarts and evictions", unsteady(4000)),
+        ("an entry that 1000 IDs have overwritten", contended),
     ] {
         println!("{name}: {:.2?}", measure(workload)?);
     }

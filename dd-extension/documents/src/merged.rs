@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdt_core::kernel::{OrderedDelta, UntypedValue};
+use crdt_core::kernel::{ArrivalOrder, OrderedDelta, UntypedValue};
 use crdt_core::{Context, Crdt, Shape, holds};
 use dd_store::Snapshot;
 
@@ -73,8 +73,13 @@ struct Step {
 }
 
 impl Merged {
-    /// Merges all `records` of a document of the type `shape`.
-    pub(crate) fn load(records: &Snapshot<Records>, shape: &Shape) -> Result<Self, DocumentError> {
+    /// Merges all `records` of a document of the type `shape`. The `earlier` order only helps to
+    /// keep the requests of devices small.
+    pub(crate) fn load(
+        records: &Snapshot<Records>,
+        shape: &Shape,
+        earlier: Option<ArrivalOrder>,
+    ) -> Result<Self, DocumentError> {
         let mut merged = Self {
             records: records.clone(),
             value: UntypedValue::default(),
@@ -94,6 +99,9 @@ impl Merged {
         let mut stubs = BTreeMap::new();
         for (name, bytes) in wholes.into_iter().rev() {
             stubs.extend(merged.join(name, bytes, shape)?);
+        }
+        if let Some(earlier) = earlier {
+            merged.value.continue_order(&earlier);
         }
         let mut stubs = stubs.into_iter().peekable();
         for (name, bytes) in others {

@@ -88,6 +88,7 @@ impl WorkingCopy {
         records: &Snapshot<Records>,
         shape: &Shape,
     ) -> Result<Current<'_>, DocumentError> {
+        let earlier = self.current.as_ref().map(|it| it.value.arrival_order());
         let states = self.current.take().into_iter();
         let mut states = states.chain(self.checkpoints.iter().cloned());
         let extended = states.find_map(|state| state.extend(records));
@@ -96,7 +97,7 @@ impl WorkingCopy {
             Some(merged) => merged,
             None => {
                 self.checkpoints.clear();
-                Merged::load(records, shape)?
+                Merged::load(records, shape, earlier)?
             }
         };
 

@@ -1,6 +1,7 @@
 //! A client that polls several servers, which have the same value but each its own memory of peers.
 
 use crdt_core::Causal;
+use crdt_core::kernel::{OrderedDelta, SyncPeers, UntypedValue, ValueChange};
 
 use super::{CLIENT, SERVER, Titles, write};
 use crate::support::random::{Random, seeds};
@@ -118,6 +119,39 @@ fn edits_are_stored_behind_a_round_robin_balancer_during_a_partition() {
                 assert!(requests <= 3 * count, "seed {seed} is stuck at {key}");
             }
             assert!(servers.iter().any(|it| it.view().contains_key(&key)));
+        }
+    }
+}
+
+#[test]
+fn a_node_that_has_never_met_a_client_needs_no_whole_context() {
+    let random = &mut Random::new(0);
+    let mut original = empty::<Titles>(1);
+    for key in 0..200 {
+        original = original.fork(random.id()).expect("the id is new");
+        write(&mut original, key);
+    }
+    let mut clients = [(); 3].map(|()| original.fork(random.id()).expect("the id is new"));
+    let mut document = UntypedValue::default();
+    let merged = document.edit(random.id(), &mut SyncPeers::default(), |it| {
+        it.merge(&original)
+    });
+    assert_eq!(merged, Ok(()));
+    for key in 0..15 {
+        let client = &mut clients[key as usize % 3];
+        write(client, key);
+        while client.needs_sync(SERVER) {
+            let (mut draft, request) = (document.clone(), client.sync_message(SERVER));
+            let response =
+                draft.edit::<Titles, _>(random.id(), &mut SyncPeers::default(), |node| {
+                    assert_eq!(node.receive(CLIENT, &request), Ok(()));
+                    node.sync_response(CLIENT)
+                });
+            if let ValueChange::Delta(record) = document.change_to(&mut draft) {
+                document.apply(&OrderedDelta::decode(&record).expect("it is intact"));
+            }
+            assert_eq!(client.receive(SERVER, &response), Ok(()));
+            assert!(key < 3 || request.len() + response.len() < 600, "{key}");
         }
     }
 }
