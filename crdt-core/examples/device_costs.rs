@@ -182,15 +182,32 @@ fn edits() -> Result {
     writes("A short note beside 1000 of 10 kB", pages, |map, _| {
         map.insert(&1000, "x")
     })?;
-    let counter = filled::<PnCounter>(2000, 2000, |counter, _| counter.add(1))?;
-    writes("A counter with 2000 writers", counter, |counter, _| {
-        counter.add(1)
-    })?;
-    writes(
-        "Unread counts after a year",
-        unread_counts()?,
-        |chats, _| chats.entry(&0).add(1),
-    )
+    Ok(())
+}
+
+fn aged_edits() -> Result {
+    println!("| Edits | Plain `save` | Written per edit | Slowest load, over a plain one |");
+    for ids in [1000, 4000] {
+        let counter = filled::<PnCounter>(ids, ids, |counter, _| counter.add(1))?;
+        let name = format!("A counter with {ids} writers");
+        writes(&name, counter, |counter, _| counter.add(1))?;
+        let name = format!("Unread counts after {ids} starts");
+        writes(&name, unread_counts(ids)?, |chats, _| {
+            chats.entry(&0).add(1)
+        })?;
+        writes(
+            "The same, with resets",
+            unread_counts(ids)?,
+            |chats, n| match n % 4 {
+                0 => _ = chats.entry(&0).reset(),
+                _ => chats.entry(&0).add(1),
+            },
+        )?;
+        let field = filled::<LwwRegister<u32>>(ids, ids, |field, n| field.set(&n))?;
+        let name = format!("A field that {ids} starts have written");
+        writes(&name, field, |field, n| field.set(&n))?;
+    }
+    Ok(())
 }
 
 fn idle_hour() -> Result {
@@ -209,7 +226,7 @@ fn idle_hour() -> Result {
 }
 
 /// Ten chats, of which the first is the busiest. Each start reads one, and posts to the next.
-fn unread_counts() -> Result<Causal<PnCounterMap<u32>>> {
+fn unread_counts(starts: u32) -> Result<Causal<PnCounterMap<u32>>> {
     let chat = |n: u32| {
         if n.is_multiple_of(2) {
             0
@@ -217,14 +234,14 @@ fn unread_counts() -> Result<Causal<PnCounterMap<u32>>> {
             1 + n / 2 % 9
         }
     };
-    filled::<PnCounterMap<u32>>(3 * 365, 3 * 365, |chats, n| {
+    filled::<PnCounterMap<u32>>(starts, starts, |chats, n| {
         chats.entry(&chat(n)).reset();
         chats.entry(&chat(n + 1)).add(1);
     })
 }
 
 fn aging() -> Result {
-    let bytes = unread_counts()?.save().len();
+    let bytes = unread_counts(3 * 365)?.save().len();
     println!("Ten unread counts after a year of three starts a day: {bytes} B");
     Ok(())
 }
@@ -320,8 +337,9 @@ fn counters() -> Result {
 
 fn main() -> Result {
     type Measure = fn() -> Result;
-    let all: [(&str, Measure); 7] = [
+    let all: [(&str, Measure); 8] = [
         ("edits", edits),
+        ("aged_edits", aged_edits),
         ("idle_hour", idle_hour),
         ("aging", aging),
         ("idle_clients", idle_clients),

@@ -25,21 +25,20 @@ const INVALID: DecodeError = DecodeError::Invalid("position of a replica id");
 /// The entries of a context, sorted by id.
 pub(crate) struct ContextIndex<'a> {
     pub(crate) context: &'a Context,
-    entries: Vec<(ReplicaId, &'a Seqs)>,
+    ids: &'a [ReplicaId],
+    seqs: &'a [Seqs],
 }
 
 impl<'a> ContextIndex<'a> {
     pub(crate) fn new(context: &'a Context) -> Self {
-        Self {
-            context,
-            entries: context.iter().collect(),
-        }
+        let (ids, seqs) = context.as_slices();
+        Self { context, ids, seqs }
     }
 
     /// Returns the position of `id` and its events.
     pub(crate) fn find(&self, id: ReplicaId) -> Option<(usize, &'a Seqs)> {
-        let at = self.entries.binary_search_by_key(&id, |(id, _)| *id).ok()?;
-        Some((at, self.entries[at].1))
+        let at = self.ids.binary_search(&id).ok()?;
+        Some((at, &self.seqs[at]))
     }
 
     /// Writes `positions`, which must ascend.
@@ -62,13 +61,15 @@ impl<'a> ContextIndex<'a> {
         let bytes = r.bytes()?.iter();
         let mut bits = bytes.flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1 == 1));
         let mut found = Vec::new();
-        let mut rest = &self.entries[..];
+        let mut rest = self.ids;
         while let Some(skipped) = read_gamma(&mut bits)? {
             let taken = read_gamma(&mut bits)?.ok_or(INVALID)?;
             rest = rest
                 .get(skipped - usize::from(found.is_empty())..)
                 .ok_or(INVALID)?;
-            found.extend(rest.split_off(..taken).ok_or(INVALID)?);
+            let seqs = &self.seqs[self.ids.len() - rest.len()..];
+            let ids = rest.split_off(..taken).ok_or(INVALID)?;
+            found.extend(ids.iter().copied().zip(seqs));
         }
         Ok(found)
     }
@@ -110,7 +111,7 @@ impl<'a> ContextIndex<'a> {
     /// Reads a set of positions, and returns that part of the indexed context.
     pub(crate) fn decode_part(&self, r: &mut Reader<'_>) -> Result<Context, DecodeError> {
         let entries = self.decode_positions(r)?;
-        if entries.len() == self.entries.len() {
+        if entries.len() == self.ids.len() {
             return Ok(self.context.unsealed());
         }
         Ok(self.context.restrict(entries.into_iter().map(|(id, _)| id)))

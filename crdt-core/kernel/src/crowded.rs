@@ -188,6 +188,37 @@ impl DotStore {
         true
     }
 
+    /// Like [`join_crowded_runs`](Self::join_crowded_runs), if none of `entries` is a run.
+    pub(crate) fn add_crowded_entries(
+        &mut self,
+        path: &[Name],
+        entries: &[Entry],
+        observer: &mut dyn ChangeObserver,
+    ) -> bool {
+        if entries.iter().any(|it| matches!(it.value, Value::Run(_)))
+            || !entries.is_sorted_by(|one, next| one.dot < next.dot)
+        {
+            return false;
+        }
+        let stored = Vec::from_iter(
+            self.lookup(path)
+                .at_and_above()
+                .map(|it| it.decode_for(path)),
+        );
+        let removed = seen_by_any(&Vec::from_iter(&stored));
+        let is_new = |it: &&Entry| !self.context.contains(it.dot) && !removed.contains(it.dot);
+        let events = Vec::from_iter(entries.iter().filter(is_new).map(|entry| Event {
+            origin: self.root.tables.intern_origin(entry.dot.replica),
+            seq: entry.dot.seq,
+            value: Some(entry.value.as_ref()),
+            removal: None,
+        }));
+        if !events.is_empty() {
+            self.merge_events(path, &events, observer, |_, event| event);
+        }
+        true
+    }
+
     /// Replaces each event at `path` with what `remains` of it, and adds the `new` events, which
     /// must be sorted by dot.
     fn merge_events(

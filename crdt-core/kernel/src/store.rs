@@ -378,8 +378,10 @@ impl DotStore {
             if entries.len() > FEW_EVENTS && self.join_crowded_runs(path, entries, observer) {
                 continue;
             }
+            let is_done =
+                entries.len() > FEW_EVENTS && self.add_crowded_entries(path, entries, observer);
             for entry in entries {
-                let is_written = written.next_if_eq(&entry.dot).is_some();
+                let is_written = written.next_if_eq(&entry.dot).is_some() || is_done;
                 if !is_written && !self.context.contains(entry.dot) {
                     self.add_entry(path, entry.into(), observer);
                 }

@@ -2,7 +2,7 @@
 //!
 //! A file may reach twice the size of a plain `save` of the current value, and four times its
 //! loading time. Bytes alone are no measure of that time: a short record costs as much as
-//! kilobytes of a payload, and more if its path has many writers.
+//! kilobytes of a payload, and more if there are many tombstones above its path.
 //!
 //! Times are estimates in nanoseconds, of which only the ratios matter. The example `device_costs`
 //! measures the result.
@@ -21,11 +21,12 @@ const SAVED_EVENT_TIME: u64 = 400;
 const MAX_SAVED_BYTE_TIME: u64 = 8;
 /// Time to open a record.
 const RECORD_TIME: u64 = 1000;
-/// Time that each replica id in the context adds to a record.
-const ID_TIME: u64 = 5;
+/// Time that each replica id in a tombstone adds to a record.
+const ID_TIME: u64 = 60;
 /// Time to apply one event or cut of a record.
 const EVENT_TIME: u64 = 1200;
-/// Time that an event takes for each one that is stored at or above its path.
+/// Time that an event takes for each one that is stored above its path. Those at the path are read
+/// once for all records.
 const STORED_EVENT_TIME: u64 = 60;
 /// Time that it takes for each byte of their tombstones.
 const TOMBSTONE_BYTE_TIME: u64 = 2;
@@ -74,7 +75,7 @@ impl Cost {
         }
     }
 
-    /// Adds a record with the events `unit`, which `store` includes.
+    /// Adds a record with the events `unit` for `store`.
     pub(super) fn with_changes(mut self, unit: &Unit, store: &DotStore) -> Self {
         let adds = unit
             .adds
@@ -82,10 +83,12 @@ impl Cost {
             .map(|(path, entries)| (path, entries.len()));
         let tombstones = unit.tombstones.iter();
         let tombstones = tombstones.map(|(path, tombstone)| (path, 1 + tombstone.cuts.len()));
-        self.time += RECORD_TIME + ID_TIME * store.context().entries() as u64;
+        let ids = unit.tombstones.iter().map(|(_, it)| it.seen.entries());
+        self.time += RECORD_TIME + ID_TIME * ids.sum::<usize>() as u64;
         for (path, events) in adds.chain(tombstones) {
             self.time += EVENT_TIME * events as u64;
-            let (stored, tombstone_bytes) = store.events_on(path);
+            let above = path.split_last().map(|(_, above)| store.events_on(above));
+            let (stored, tombstone_bytes) = above.unwrap_or_default();
             self.time += STORED_EVENT_TIME * stored as u64;
             self.time += TOMBSTONE_BYTE_TIME * tombstone_bytes as u64;
         }

@@ -269,16 +269,19 @@ pub(crate) fn load(
         let record = frames
             .next()
             .and_then(|envelope| envelope.map(|it| Kind::Record.open(shape, it)).transpose());
-        let unit = match record {
-            Ok(Some(record)) => replay.apply(&mut value, record, offset, guard)?,
+        let count = |unit: &_| {
+            cost = cost.with_changes(unit, &value.store);
+            guard.check_unit(unit)
+        };
+        match record {
+            Ok(Some(record)) => replay.add(record, offset, count)?,
             Ok(None) => break offset,
             Err(LoadError::Checksum) => {
                 let offset = offset as u64;
                 return Err(LoadError::DamagedRecord { offset });
             }
             Err(error) => return Err(error),
-        };
-        cost = cost.with_changes(&unit, &value.store);
+        }
         cost = cost.with_bytes(frames.offset() - offset);
     };
     let hash = replay.finish(&mut value, &mut peers)?;

@@ -17,17 +17,19 @@
 //! The hash of a context is the wrapping sum of those of its entries, each of which is hashed as
 //! `Context::encode` writes it. A record therefore only has to hash the entries that it changes.
 
+#[cfg(test)]
+mod tests;
+
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use dd_crdt_causality::{ContextEntry, VersionVector};
 use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
-use dd_crdt_kernel::{DotStore, Unit};
+use dd_crdt_kernel::{DotStore, Unit, UnitSum};
 
 use crate::checksummed::hash;
 use crate::collection::{Collector, collect_below_floor};
 use crate::context_index::ContextIndex;
-use crate::guard::Guard;
 use crate::saved_format::LoadError;
 use crate::sync::{MAX_SAVED_PEERS, Peers, decode_events, encode_events};
 use crate::untyped::Untyped;
@@ -107,10 +109,15 @@ fn decode_unit(
     Ok(unit)
 }
 
-/// Applies the records of a file to its saved value.
+/// Collects the records of a file, and then applies them to its saved value.
 pub(super) struct Replay<'a> {
+    /// The file's context so far. Nothing keeps a clone of it, or each record would copy it.
+    context: Context,
     context_hash: ContextHash,
-    has_collected: bool,
+    /// The entries that each record has changed.
+    entries: Vec<Context>,
+    events: UnitSum,
+    floor: VersionVector,
     collector: Option<State<'a>>,
     /// The names and states of the latest peers, oldest first.
     peers: VecDeque<(&'a [u8], State<'a>)>,
@@ -120,17 +127,23 @@ pub(super) struct Replay<'a> {
 /// later record replaces it.
 struct State<'a> {
     bytes: &'a [u8],
-    /// The context that `bytes` are relative to.
-    ours: Context,
+    /// The number of records in the context that `bytes` are relative to.
+    records: usize,
 }
 
 impl State<'_> {
+    /// `ours` is the context after `done` of the `entries`, and advances to that of this state.
     fn decode<R>(
         &self,
+        (ours, done): &mut (Context, usize),
+        entries: &[Context],
         decode: impl FnOnce(&ContextIndex<'_>, &mut Reader<'_>) -> Result<R, DecodeError>,
     ) -> Result<R, DecodeError> {
+        for entries in &entries[core::mem::replace(done, self.records)..self.records] {
+            ours.union(entries);
+        }
         let mut r = Reader::new(self.bytes);
-        let decoded = decode(&ContextIndex::new(&self.ours), &mut r)?;
+        let decoded = decode(&ContextIndex::new(ours), &mut r)?;
         r.finish().map(|()| decoded)
     }
 }
@@ -138,26 +151,28 @@ impl State<'_> {
 impl<'a> Replay<'a> {
     pub(super) fn new(store: &DotStore) -> Self {
         Self {
+            context: store.context().clone(),
             context_hash: ContextHash::of(store.context()),
-            has_collected: false,
+            entries: Vec::new(),
+            events: UnitSum::default(),
+            floor: VersionVector::new(),
             collector: None,
             peers: VecDeque::new(),
         }
     }
 
-    /// Applies the record in `r`, which is at `offset` in its file, and returns its events.
-    pub(super) fn apply(
+    /// Adds the record in `r`, which is at `offset` in its file, and shows its events to `visit`.
+    pub(super) fn add(
         &mut self,
-        value: &mut Untyped,
         mut r: Reader<'a>,
         offset: usize,
-        guard: &mut dyn Guard,
-    ) -> Result<Unit, LoadError> {
+        visit: impl FnOnce(&Unit) -> Result<(), DecodeError>,
+    ) -> Result<(), LoadError> {
         if r.array()? != self.context_hash.0.to_le_bytes() {
             let offset = offset as u64;
             return Err(LoadError::ForeignRecord { offset });
         }
-        let base = value.store.context();
+        let base = &self.context;
         let index = ContextIndex::new(base);
         let entries = index.decode_context(&mut r)?;
         let collected = index.decode_context(&mut r)?;
@@ -165,29 +180,26 @@ impl<'a> Replay<'a> {
         let peers = (0..r.count()?).map(|_| Ok((r.bytes()?, r.bytes()?)));
         let peers = peers.collect::<Result<Vec<_>, DecodeError>>()?;
         let unit = decode_unit(r, &index, &entries)?;
-        guard.check_unit(&unit)?;
         let only_grows = |(id, seqs)| base.get(id).is_none_or(|old| old.is_subset(seqs));
         if !entries.seals().is_empty() || !entries.iter().all(only_grows) {
             return Err(DecodeError::Invalid("context of a record").into());
         }
-        let mut floor = VersionVector::new();
         for (id, seqs) in collected.iter() {
             let dot = Dot::new(id, seqs.max());
             if !base.contains(dot) && !entries.contains(dot) {
                 let error = "a collected tombstone outside of the context";
                 return Err(DecodeError::Invalid(error).into());
             }
-            floor.raise(id, dot.seq);
+            self.floor.raise(id, dot.seq);
         }
 
         self.context_hash = self.context_hash.with(base, &entries);
-        value.store.apply(&unit, &mut value.digest);
-        value.store.merge_context(&entries, &floor);
-        self.has_collected |= !floor.is_empty();
-        let state = |bytes| State {
-            bytes,
-            ours: value.store.context().clone(),
-        };
+        visit(&unit)?;
+        self.events.add(unit, base);
+        self.context.union(&entries);
+        self.entries.push(entries);
+        let records = self.entries.len();
+        let state = |bytes| State { bytes, records };
         if !collector.is_empty() {
             self.collector = Some(state(collector));
         }
@@ -198,23 +210,28 @@ impl<'a> Replay<'a> {
             }
             self.peers.push_back((name, state(bytes)));
         }
-        Ok(unit)
+        Ok(())
     }
 
-    /// Restores the collection and the peers, and returns the hash of the file's context.
+    /// Restores the value and its peers, and returns the hash of the file's context.
     pub(super) fn finish(
         self,
         value: &mut Untyped,
         peers: &mut Peers,
     ) -> Result<ContextHash, DecodeError> {
-        if self.has_collected {
+        let mut saved = (value.store.context().clone(), 0);
+        value.store.apply(&self.events.finish(), &mut value.digest);
+        value.store.merge_context(&self.context, &self.floor);
+        if !self.floor.is_empty() {
             collect_below_floor(&mut value.store);
         }
         if let Some(state) = self.collector {
-            value.collector = state.decode(Collector::decode)?;
+            value.collector = state.decode(&mut saved.clone(), &self.entries, Collector::decode)?;
         }
         for (name, state) in self.peers {
-            state.decode(|ours, r| peers.restore(name, ours, r))?;
+            state.decode(&mut saved, &self.entries, |ours, r| {
+                peers.restore(name, ours, r)
+            })?;
         }
         Ok(self.context_hash)
     }

@@ -17,6 +17,7 @@
 //! `events` too, so their encoding and limits must stay readable.
 
 use alloc::vec::Vec;
+use core::cell::LazyCell;
 
 use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
 use dd_crdt_kernel::{Limits, Unit};
@@ -114,12 +115,13 @@ pub(crate) fn decode_events(
 
     let mut r = Reader::new(rest.written());
     let mut unit = Unit::decode(&mut r, &Limits::default())?;
-    let mut budget = MAX_IMPLIED_BYTES + heap_bytes(index.context);
+    let (mut used, one_copy) = (0, LazyCell::new(|| heap_bytes(index.context)));
     for (_, tombstone) in &mut unit.tombstones {
         let implied = index.decode_part(&mut r)?;
-        budget = budget
-            .checked_sub(heap_bytes(&implied))
-            .ok_or(DecodeError::Limit("replica ids in tombstones"))?;
+        used += heap_bytes(&implied);
+        if used > MAX_IMPLIED_BYTES && used > MAX_IMPLIED_BYTES + *one_copy {
+            return Err(DecodeError::Limit("replica ids in tombstones"));
+        }
         tombstone.seen.union(&implied);
     }
     r.finish()?;

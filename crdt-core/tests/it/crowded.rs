@@ -1,9 +1,9 @@
-//! Counters with many writers and resets, whose events are applied and loaded in a single pass.
+//! Counters and registers with many writers, whose events are applied and loaded in a single pass.
 
 use crdt_core::codec::Writer;
 use crdt_core::kernel::{ChangeObserver, DotStore, EntryRef, Unit};
 use crdt_core::{
-    Causal, Context, CountedRegister, LoadError, Name, OrMap, PnCounter, VersionVector,
+    Causal, Context, CountedRegister, LoadError, LwwRegister, Name, OrMap, PnCounter, VersionVector,
 };
 
 use crate::support::random::{Random, seeds};
@@ -12,11 +12,16 @@ use crate::support::{DeltaParts, copy, empty, kernel_state, merged, replica, sto
 type Stock = OrMap<u8, CountedRegister<u8>>;
 
 /// Applies `unit` one event at a time, which never takes the single pass.
-fn apply_singly(store: &mut DotStore, unit: &Unit, brings: &Context) {
+fn apply_singly(
+    store: &mut DotStore,
+    unit: &Unit,
+    brings: &Context,
+    observer: &mut dyn ChangeObserver,
+) {
     let known = store.context().clone();
     let mut apply = |part: Unit| {
         // A tombstone and its entry share a dot, so keep the context from growing.
-        store.apply_events(&part, &[], &mut ());
+        store.apply_events(&part, &[], observer);
     };
     for tombstone in &unit.tombstones {
         apply(Unit {
@@ -71,6 +76,71 @@ fn replicas(random: &mut Random) -> Vec<Causal<Stock>> {
     all
 }
 
+/// Records each change that it is told of.
+#[derive(Default)]
+struct Changes(Vec<String>);
+
+impl ChangeObserver for Changes {
+    fn follow(
+        &mut self,
+        path: &[Name],
+        old: Option<EntryRef<'_>>,
+        new: Option<EntryRef<'_>>,
+    ) -> u128 {
+        self.0.push(format!("{path:?}: {old:?} to {new:?}"));
+        Sum.follow(path, old, new)
+    }
+}
+
+#[test]
+fn many_values_at_one_path_are_added_as_they_are_one_at_a_time() {
+    type Registers = OrMap<u8, LwwRegister<u64>>;
+    for seed in seeds(60) {
+        let random = &mut Random::new(seed);
+        let mut writers = Vec::from_iter((0..20).map(|_| Causal::<Registers>::new(random.id())));
+        for writer in &mut writers {
+            // An overwrite has a tombstone, with which its value can take a faster path.
+            for value in 0..=random.below(seed % 2 + 1) {
+                update(writer, |map| map.entry(&0).set(&value));
+            }
+        }
+        let sender = writers.iter().fold(empty(1), |sum, it| merged(&sum, it));
+        // The receiver has some of the values, and the removals of some that it never saw.
+        let mut receiver = empty::<Registers>(2);
+        for writer in &mut writers[..seed as usize % 10] {
+            let removal = match random.below(3) {
+                0 => writer.update(|map| _ = map.remove(&0)),
+                1 => writer.update(|map| _ = map.clear()),
+                _ => {
+                    receiver = merged(&receiver, writer);
+                    continue;
+                }
+            };
+            let removal = removal.expect("it is small").delta;
+            assert_eq!(receiver.apply(&removal), Ok(()));
+        }
+        let delta = sender.delta_since(&Context::new());
+        let DeltaParts { unit, brings, .. } =
+            DeltaParts::load(&delta.expect("nothing was collected").encode());
+        assert_eq!(unit.adds[0].1.len(), writers.len());
+
+        let [mut singly, mut at_once] = [(); 2].map(|()| store_of(&receiver));
+        let [mut expected, mut changes] = [(); 2].map(|()| Changes::default());
+        apply_singly(&mut singly, &unit, &brings, &mut expected);
+        at_once.apply(&unit, &mut changes);
+        at_once.merge_context(&brings, &VersionVector::new());
+        assert_eq!(
+            (&at_once, at_once.sum()),
+            (&singly, singly.sum()),
+            "seed {seed}"
+        );
+        assert_eq!(at_once.dot_count(), singly.dot_count(), "seed {seed}");
+        expected.0.sort();
+        changes.0.sort();
+        assert_eq!(changes.0, expected.0, "seed {seed}");
+    }
+}
+
 mod slow {
     use super::*;
 
@@ -89,7 +159,7 @@ mod slow {
             crowds[1] += usize::from(unit.adds.iter().any(|(_, entries)| entries.len() > 8));
 
             let [mut singly, mut at_once] = [(); 2].map(|()| store_of(&receiver));
-            apply_singly(&mut singly, &unit, &brings);
+            apply_singly(&mut singly, &unit, &brings, &mut ());
             at_once.recompute_sum(&mut Sum);
             at_once.apply(&unit, &mut Sum);
             at_once.merge_context(&brings, &VersionVector::new());

@@ -390,6 +390,22 @@ fn a_restart_sends_neither_confirmed_changes_nor_all_ids() {
     }
 }
 
+#[test]
+fn many_writers_of_a_counter_cause_no_replacements() {
+    let (random, mut file) = (&mut Random::new(0), Vec::new());
+    let mut counts = empty::<PnCounterMap<u32>>(1);
+    for _ in 0..400 {
+        counts = counts.fork(random.id()).expect("the id is new");
+        update(&mut counts, |map| map.entry(&0).add(1));
+    }
+    replace(&mut counts, &mut file);
+    for _ in 0..50 {
+        update(&mut counts, |map| map.entry(&0).add(1));
+        append(&mut counts, &mut file);
+    }
+    assert_holds(&file, &counts);
+}
+
 mod slow {
     use super::*;
 
