@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
 
-use dd_crdt_causality::Dot;
+use dd_crdt_causality::{Dot, ReplicaId};
 use dd_crdt_encoding::{Name, Path};
 
 use crate::store::DotStore;
@@ -81,6 +81,13 @@ impl DotStore {
     #[inline]
     pub fn has_tombstones(&self) -> bool {
         !self.overwrites.is_empty() || self.tombstone_count() > 0
+    }
+
+    /// Returns `false` if no entry or tombstone names `replica`, even by a seal. This decodes no
+    /// tombstone.
+    pub fn may_name(&self, replica: ReplicaId) -> bool {
+        let mut named = self.root.tables.origins();
+        named.any(|id| id.node() == replica.node() && id >= replica)
     }
 
     /// Returns the tombstones at `path`, in dot order.
