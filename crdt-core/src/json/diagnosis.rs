@@ -4,7 +4,10 @@
 //! has the wrong type. After a failure, we therefore decode the value once more, with a deserializer
 //! whose error keeps only the path and the names of fields, variants and types.
 
-use std::fmt;
+use alloc::borrow::ToOwned;
+use alloc::format;
+use alloc::string::{String, ToString};
+use core::fmt;
 
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{
@@ -78,7 +81,7 @@ impl fmt::Display for Rejection {
     }
 }
 
-impl std::error::Error for Rejection {}
+impl core::error::Error for Rejection {}
 
 impl de::Error for Rejection {
     fn custom<T: fmt::Display>(message: T) -> Self {

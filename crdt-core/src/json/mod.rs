@@ -2,12 +2,13 @@
 
 mod diagnosis;
 
-use std::cell::Cell;
-use std::fmt;
-use std::marker::PhantomData;
-use std::ops::{Deref, DerefMut};
+use alloc::string::String;
+use core::cell::Cell;
+use core::fmt;
+use core::marker::PhantomData;
+use core::ops::{Deref, DerefMut};
 
-use crdt_core::JSON_TEXT;
+use dd_crdt_encoding::JSON_TEXT;
 use serde::de::{self, DeserializeOwned, Error as _, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -15,8 +16,8 @@ use serde_json::Value;
 
 /// A payload that is stored as JSON, including its field names.
 ///
-/// Use it for any struct in a register, an [`LwwMap`](crdt_core::LwwMap) or a
-/// [`List`](crdt_core::List).
+/// Use it for any struct in a register, an [`LwwMap`](crate::LwwMap) or a
+/// [`List`](crate::List). In `crdt-core`, it requires the `json` feature, which needs `std`.
 ///
 /// The default encoding omits field names, so a struct that gains a field cannot read older data.
 /// With `Json`, fields can be added, removed and reordered. A new field must be an `Option` or have
@@ -25,8 +26,7 @@ use serde_json::Value;
 /// steps for each kind of change.
 ///
 /// ```
-/// use dd_extension::types::{Json, LwwRegister, PayloadError};
-/// use dd_extension::{Keys, Store};
+/// use crdt_core::{Causal, Json, LwwRegister, PayloadError, ReplicaId};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Default, Serialize, Deserialize)]
@@ -37,23 +37,20 @@ use serde_json::Value;
 ///     unknown: serde_json::Map<String, serde_json::Value>,
 /// }
 ///
-/// const USERS: Keys<LwwRegister<Json<User>>> = Keys::with_prefix("user/");
-///
-/// fn rename(store: &Store, id: u64, name: &str) -> Result<(), Box<dyn std::error::Error>> {
-///     // Read and write in one call, so that no other thread's change comes in between.
-///     store.try_update(&USERS.key(id), |stored| {
-///         let mut user = stored.view().get()?.unwrap_or_default();
-///         user.name = name.to_owned();
-///         stored.set(&user);
-///         Ok::<_, PayloadError>(())
-///     })?;
-///     Ok(())
-/// }
+/// let mut stored = Causal::<LwwRegister<Json<User>>>::new(ReplicaId::new(1, 1));
+/// // On a `Store`, one call also keeps another thread's change from coming in between.
+/// stored.try_update(|stored| {
+///     let mut user = stored.view().get()?.unwrap_or_default();
+///     user.name = "Ann".to_owned();
+///     stored.set(&user);
+///     Ok::<_, PayloadError>(())
+/// })?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
 /// JSON is larger and slower than the default encoding. A value written as `T` cannot be read as
 /// `Json<T>`. Reading JSON that `T` does not accept fails with
-/// [`PayloadError::Json`](crdt_core::PayloadError::Json). So does writing a value that JSON can't
+/// [`PayloadError::Json`](crate::PayloadError::Json). So does writing a value that JSON can't
 /// hold, such as an infinite float or NaN, or a map whose keys are structs.
 ///
 /// In a human-readable format, such as a view of a record passed to `serde_json`, a `Json<T>`
@@ -163,7 +160,7 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for StoredText<T> {
     }
 }
 
-thread_local! {
+std::thread_local! {
     /// Whether this thread is writing or parsing the stored text of a `Json`. A `Json` nested in it
     /// is stored as a string too, although its serializer is human-readable.
     static IN_STORED_TEXT: Cell<bool> = const { Cell::new(false) };
@@ -187,9 +184,10 @@ fn in_stored_text<R>(convert: impl FnOnce() -> R) -> R {
 
 #[cfg(test)]
 mod tests {
-    use crdt_core::{Causal, LwwRegister, ReplicaId, check_payload};
+    use alloc::borrow::ToOwned;
 
     use super::*;
+    use crate::{Causal, LwwRegister, ReplicaId, check_payload};
 
     #[derive(Serialize, Deserialize)]
     struct Before {
