@@ -76,6 +76,22 @@ fn a_second_window_cannot_open_the_file() -> Result {
     Ok(())
 }
 
+/// Earlier versions of the recipe call `File::try_lock`.
+#[test]
+fn the_lock_excludes_that_of_the_standard_library() -> Result {
+    let files = Files::new()?;
+    let device = files.start("laptop")?;
+    let older = fs::File::create(files.path("laptop.lock"))?;
+    assert!(matches!(
+        older.try_lock(),
+        Err(fs::TryLockError::WouldBlock)
+    ));
+    drop(device);
+    older.try_lock()?;
+    assert!(files.start("laptop").is_err());
+    Ok(())
+}
+
 #[test]
 fn two_replicas_of_one_device_both_get_edits() -> Result {
     let (files, mut network) = (Files::new()?, Network::default());

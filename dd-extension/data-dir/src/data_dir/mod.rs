@@ -17,6 +17,7 @@ use crate::file_system::{
 use crate::files::DataDirFiles;
 
 mod copy_marker;
+mod file_lock;
 mod incomplete;
 mod notes;
 
@@ -85,7 +86,7 @@ impl DataDir {
 
     /// Releases the lock, as the end of the process would. Nothing may be written afterwards.
     pub fn unlock(&self) -> io::Result<()> {
-        self.lock.lock().unlock()
+        file_lock::unlock(&self.lock.lock())
     }
 
     /// Recreates the directory, lock file and members file if another program deleted them. Without
@@ -223,7 +224,7 @@ fn lock(folder: &Path) -> Result<File, FolderError> {
     let path = folder.join(LOCK_FILE);
     let lock = open_private(&path, OpenOptions::new().write(true));
     let lock = lock.map_err(|source| explain(&path, source))?;
-    check_lock(folder, lock.try_lock())?;
+    check_lock(folder, file_lock::try_lock(&lock))?;
     Ok(lock)
 }
 
