@@ -3,7 +3,7 @@
 //! Each addition is unique: a tag in a set, or a power of two in a counter. A removal notes the
 //! additions that it saw in the view. The final value must be all additions less those removed, among
 //! the edits that have survived. An edit must survive if a device still had it, or if a majority had
-//! confirmed it.
+//! confirmed it. A viewer's own edits must reach no other replica.
 //!
 //! `DOCUMENT_SEEDS=100..200` runs other seeds.
 
@@ -27,8 +27,11 @@ record! {
 }
 
 const NODES: [&str; 3] = ["a", "b", "c"];
+/// The last device is mostly offline.
 const DEVICES: usize = 4;
-const STEPS: usize = 500;
+/// Only the last viewer makes edits.
+const VIEWERS: usize = 2;
+const STEPS: usize = 550;
 const KEYS: usize = 12;
 /// The number of increments for which a counter has bits.
 const BITS: u32 = 62;
@@ -67,6 +70,13 @@ struct Editor {
 }
 
 impl Editor {
+    fn update(&mut self, board: &mut Causal<Board>) -> Edit {
+        let before = board.context().clone();
+        let edit = board.update(|it| self.edit(it)).unwrap().value;
+        let events = board.context().difference(&before);
+        Edit { events, ..edit }
+    }
+
     fn edit(&mut self, board: &mut BoardEdit<'_>) -> Edit {
         let (key, mut edit) = (self.rng.below(KEYS) as u8, Edit::default());
         let before = additions(board.view());
@@ -105,6 +115,7 @@ struct Life {
     loses_keys: bool,
     nodes: Vec<Documents<Board>>,
     devices: Vec<Device>,
+    viewers: Vec<Causal<Board>>,
     edits: Vec<Edit>,
     /// The events that a majority has confirmed.
     confirmed: Context,
@@ -135,14 +146,10 @@ impl Life {
     async fn step(&mut self) {
         let (node, device) = (self.rng.below(NODES.len()), self.rng.below(DEVICES));
         let store = self.cluster.store(NODES[node]);
-        match self.rng.below(200) {
-            0..60 => {
-                let board = &mut self.devices[device].board;
-                let before = board.context().clone();
-                let edit = board.update(|it| self.editor.edit(it)).unwrap().value;
-                let events = board.context().difference(&before);
-                self.edits.push(Edit { events, ..edit });
-            }
+        match self.rng.below(220) {
+            0..60 => self
+                .edits
+                .push(self.editor.update(&mut self.devices[device].board)),
             60..75 => {
                 let before = context_of(&self.nodes[node]);
                 let edit = self.nodes[node].update(NAME, |it| self.editor.edit(it));
@@ -175,6 +182,17 @@ impl Life {
                 self.count("lost keys");
             }
             96..120 => sleep(Duration::from_millis(self.rng.below(400) as u64)).await,
+            120..135 => self.view(device % VIEWERS, node),
+            135 => self
+                .edits
+                .push(self.editor.update(&mut self.viewers[VIEWERS - 1])),
+            136..139 => {
+                let before = self.nodes[node].get(NAME).unwrap();
+                self.nodes[node].compact(NAME).unwrap();
+                assert!(self.nodes[node].get(NAME).unwrap().view() == before.view());
+                self.count("calls of compact");
+            }
+            _ if device == DEVICES - 1 && self.rng.chance(80) => {}
             _ => self.request(device, node),
         }
         if raw::names(&self.cluster.store(NODES[node]), raw::WHOLE).len() > 1 {
@@ -183,9 +201,23 @@ impl Life {
     }
 
     fn request(&mut self, device: usize, node: usize) {
-        let (board, node) = (&mut self.devices[device].board, &self.nodes[node]);
-        let message = board.sync_message("server");
-        let response = node.sync(NAME, &device.to_string(), &message).unwrap();
+        let store = self.cluster.store(NODES[node]);
+        let board = &mut self.devices[device].board;
+        // The document takes a few kilobytes, so a limit applies to about every tenth request.
+        let node = &self.nodes[node]
+            .clone()
+            .with_max_size(self.rng.below(30_000));
+        let (name, message) = (device.to_string(), board.sync_message("server"));
+        let before = raw::all(&store);
+        let response = match node.sync(NAME, &name, &message) {
+            Err(DocumentError::TooLarge { .. }) => {
+                let response = node.sync_read_only(NAME, &name, &message).unwrap();
+                assert!(response.has_ignored_edits && raw::all(&store) == before);
+                *self.counts.entry("refusals").or_default() += 1;
+                response.message
+            }
+            response => response.unwrap(),
+        };
         if self.rng.chance(15) {
             return self.count("lost replies");
         }
@@ -197,6 +229,25 @@ impl Life {
                 additions(node.get(NAME).unwrap().view())
             );
         }
+    }
+
+    /// Lets `viewer` poll `node`, which must give it all that it has, and store nothing.
+    fn view(&mut self, viewer: usize, node: usize) {
+        let (store, node) = (self.cluster.store(NODES[node]), &self.nodes[node]);
+        let (name, board) = (format!("viewer {viewer}"), &mut self.viewers[viewer]);
+        let before = raw::all(&store);
+        let has_ignored_edits = (0..MAX_REQUESTS).find_map(|_| {
+            let response = node.sync_read_only(NAME, &name, &board.sync_message("server"));
+            let response = response.unwrap();
+            board.receive("server", &response.message).unwrap();
+            let is_ignored = response.has_ignored_edits;
+            (is_ignored || !board.needs_sync("server")).then_some(is_ignored)
+        });
+        assert!(context_of(node).is_subset(board.context()) && raw::all(&store) == before);
+        self.count(match has_ignored_edits.expect("the poll ends") {
+            true => "polls with ignored edits",
+            false => "polls of viewers",
+        });
     }
 
     async fn crash(&mut self, node: usize) {
@@ -220,6 +271,7 @@ impl Life {
             contexts.push(device.board.context().clone());
             device.backup = device.board.save();
         }
+        contexts.extend(self.viewers.iter().map(|it| it.context().clone()));
         if self.devices[device].board.forget(&contexts) > 0 {
             self.count("forgets");
         }
@@ -245,11 +297,13 @@ impl Life {
         self.settle().await;
         let survived = context_of(&self.nodes[0]);
         assert!(promised.is_subset(&survived), "an edit was lost");
-        let edits = || (self.edits.iter()).filter(|edit| edit.events.is_subset(&survived));
-        let mut expected = BTreeSet::from_iter(edits().filter_map(|edit| edit.adds));
-        for removed in edits().flat_map(|edit| &edit.removes) {
-            expected.remove(removed);
+        for viewer in 0..VIEWERS {
+            self.view(viewer, viewer);
+            let board = &self.viewers[viewer];
+            assert!(survived.get(board.replica()).is_none());
+            assert_eq!(additions(board.view()), self.expected(board.context()));
         }
+        let expected = self.expected(&survived);
         for device in &self.devices {
             assert_eq!(additions(device.board.view()), expected);
         }
@@ -257,6 +311,16 @@ impl Life {
             assert_eq!(additions(node.get(NAME).unwrap().view()), expected);
             assert!(self.loses_keys || node.unmerged(NAME) == Ok(Default::default()));
         }
+    }
+
+    /// Returns the value of a replica with `context`.
+    fn expected(&self, context: &Context) -> BTreeSet<Addition> {
+        let edits = || (self.edits.iter()).filter(|edit| edit.events.is_subset(context));
+        let mut expected = BTreeSet::from_iter(edits().filter_map(|edit| edit.adds));
+        for removed in edits().flat_map(|edit| &edit.removes) {
+            expected.remove(removed);
+        }
+        expected
     }
 
     /// Deletes the document while devices keep writing through a node that is cut off.
@@ -315,6 +379,7 @@ async fn live(seed: u64) -> BTreeMap<&'static str, usize> {
         loses_keys: seed % 3 == 2,
         nodes: Vec::new(),
         devices: Vec::new(),
+        viewers: Vec::new(),
         edits: Vec::new(),
         confirmed: Context::new(),
         counts: BTreeMap::new(),
@@ -326,6 +391,7 @@ async fn live(seed: u64) -> BTreeMap<&'static str, usize> {
         let backup = board.save();
         life.devices.push(Device { board, backup });
     }
+    life.viewers = (0..VIEWERS).map(|_| Causal::new(life.new_id())).collect();
     for _ in 0..STEPS {
         life.step().await;
     }
@@ -353,6 +419,6 @@ mod slow {
             *counts.entry(what).or_default() += count;
         }
         println!("{counts:#?}");
-        assert_eq!(counts.len(), 11, "a kind of fault never happened");
+        assert_eq!(counts.len(), 15, "a kind of fault never happened");
     }
 }
