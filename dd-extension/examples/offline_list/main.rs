@@ -6,7 +6,8 @@
 //! NODE=b HTTP=127.0.0.1:8081 SEED=127.0.0.1:7400 cargo run -p dd-extension --example offline_list
 //! ```
 //!
-//! Each tab has its own replica (see `module/src/lib.rs`) and saves it in browser storage.
+//! Each tab has its own replica (see `module/src/lib.rs`) and saves it in browser storage. A tab at
+//! `/?view` can only read the list.
 
 mod joined;
 
@@ -36,6 +37,8 @@ const SHARED: &str = "tasks-1";
 /// The generation that continues the list of the `Joined` value and of `POST /tasks`.
 const FIRST: &str = "tasks-1";
 const CACHE_SIZE: usize = 64 << 20;
+/// The size limit of a list in bytes, unless the variable `MAX_SIZE` has another.
+const MAX_SIZE: &str = "4000000";
 
 static DD: DistributedData = DistributedData::new();
 
@@ -52,7 +55,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Err(_) => Cluster::bootstrap(config).await?,
     };
     let store = DD.start(&cluster, StoreConfig::default()).await?;
-    let lists = Lists::new(&store, "list/", CACHE_SIZE);
+    let max_size = setting("MAX_SIZE", MAX_SIZE).parse()?;
+    let lists = Lists::new(&store, "list/", CACHE_SIZE).with_max_size(max_size);
     store.ready().await?;
 
     let javascript = [(header::CONTENT_TYPE, "text/javascript")];
@@ -76,6 +80,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 fn api(lists: Lists) -> Router {
     Router::new()
         .route("/lists/{name}/{device}", post(sync))
+        .route("/lists/{name}/{device}/view", post(view))
         .route("/lists/{name}", delete(delete_list))
         .route("/tasks", post(merge_whole_list))
         // Under the default limit, a device with a large list could never catch up.
@@ -85,9 +90,9 @@ fn api(lists: Lists) -> Router {
 
 /// Decides whether the caller may use the list `name`.
 ///
-/// **Whoever may sync a list can also change it.** This example has no users. A service checks the
-/// caller's session here, and puts the user's ID into the device name, so that nobody can disturb
-/// the sync of another user's device.
+/// **Whoever may call [`sync`] can change the list.** This example has no users. A service checks the
+/// caller's session and rate here, and only lets some users call [`view`]. It puts the user's ID into
+/// the device name, so that nobody can disturb the sync of another user's device.
 fn check_access(name: &str) -> Result<(), Problem> {
     match name == SHARED {
         true => Ok(()),
@@ -100,10 +105,37 @@ async fn sync(
     State(lists): State<Lists>,
     Path((name, device)): Path<(String, String)>,
     request: Bytes,
-) -> Result<Vec<u8>, Problem> {
+) -> Result<Response, Problem> {
     check_access(&name)?;
     // Loading a large document would block the runtime's worker.
-    blocking(move || lists.sync(&name, &device, &request)).await
+    blocking(move || match lists.sync(&name, &device, &request) {
+        // The tab still gets the edits of others.
+        Err(DocumentError::TooLarge { .. }) => read_only(&lists, &name, &device, &request),
+        response => Ok(response?.into_response()),
+    })
+    .await
+}
+
+/// Answers one sync message of a tab that may only read.
+async fn view(
+    State(lists): State<Lists>,
+    Path((name, device)): Path<(String, String)>,
+    request: Bytes,
+) -> Result<Response, Problem> {
+    check_access(&name)?;
+    blocking(move || read_only(&lists, &name, &device, &request)).await
+}
+
+/// Answers `request` without storing its edits. A header tells the tab if it had any.
+fn read_only(
+    lists: &Lists,
+    name: &str,
+    device: &str,
+    request: &[u8],
+) -> Result<Response, DocumentError> {
+    let response = lists.sync_read_only(name, device, request)?;
+    let header = response.has_ignored_edits.then_some([("edits", "ignored")]);
+    Ok((header, response.message).into_response())
 }
 
 async fn delete_list(State(lists): State<Lists>, Path(name): Path<String>) -> Result<(), Problem> {
@@ -126,9 +158,9 @@ async fn merge_whole_list(State(lists): State<Lists>, list: Bytes) -> Result<Vec
     .await
 }
 
-async fn blocking(
-    call: impl FnOnce() -> Result<Vec<u8>, DocumentError> + Send + 'static,
-) -> Result<Vec<u8>, Problem> {
+async fn blocking<R: Send + 'static>(
+    call: impl FnOnce() -> Result<R, DocumentError> + Send + 'static,
+) -> Result<R, Problem> {
     match spawn_blocking(call).await {
         Ok(response) => Ok(response?),
         Err(panic) => Err(Problem(
@@ -244,6 +276,28 @@ mod tests {
         ] {
             let response = send(&lists, request, message.clone()).await;
             assert_eq!(status(response), expected);
+        }
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_viewer_and_a_tab_with_too_many_tasks_receive_but_do_not_write() -> Result {
+        let cluster = TestCluster::start(StoreConfig::default()).await;
+        let lists = Lists::new(&cluster.store("a"), "list/", CACHE_SIZE).with_max_size(10_000);
+        lists.update(SHARED, |tasks| tasks.insert("bread", &false))?;
+        for (path, mut tab) in [
+            ("/lists/tasks-1/ann/view", list(1, &["milk"])?),
+            ("/lists/tasks-1/bob", list(2, &[&"x".repeat(10_000)])?),
+        ] {
+            let mut edits = None;
+            for _ in 0..2 {
+                let request = Request::post(path).body(Body::from(tab.sync_message("server")))?;
+                let response = api(lists.clone()).oneshot(request).await?;
+                edits = response.headers().get("edits").cloned();
+                tab.receive("server", &to_bytes(response.into_body(), usize::MAX).await?)?;
+            }
+            assert!(edits.is_some_and(|it| it == "ignored") && tab.view().contains_key("bread"));
+            assert!(lists.get(SHARED)?.view().keys().eq(["bread"]));
         }
         Ok(())
     }

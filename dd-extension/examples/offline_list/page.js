@@ -5,16 +5,20 @@ import init, { List } from "./list.js";
 
 /** The name of the list on the server. */
 const NAME = "tasks-1";
+/** Whether this tab only reads the list. The server decides who may write. */
+const IS_VIEWER = new URLSearchParams(location.search).has("view");
 /**
  * Replicas of this browser are saved under this, and a random name. Each list needs its own prefix,
  * or the copy of a deleted one would merge into the next.
  */
-const SAVED = NAME === "tasks-1" ? "tasks/" : `list/${NAME}/`;
+const SAVED = IS_VIEWER ? `view/${NAME}/` : NAME === "tasks-1" ? "tasks/" : `list/${NAME}/`;
 /** Milliseconds between two polls, and until a request counts as lost. */
 const POLL_INTERVAL = 2000;
 const TIMEOUT = 60_000;
 /** Requests in a row before the page waits for the next poll. A sync usually takes one or two. */
 const MAX_REQUESTS = 8;
+/** The only state after which a poll sends another request. */
+const SYNCING = "Syncing.";
 
 /** @param {string} id @returns {HTMLElement} */
 const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
@@ -80,7 +84,8 @@ function setAside(key) {
 async function exchange() {
   const signal = AbortSignal.timeout(TIMEOUT);
   const body = list.request();
-  const answer = await fetch(`lists/${NAME}/${id}`, { method: "POST", body, signal });
+  const url = `lists/${NAME}/${id}${IS_VIEWER ? "/view" : ""}`;
+  const answer = await fetch(url, { method: "POST", body, signal });
   isDeleted = answer.status === 410;
   if (isDeleted) return "The list was deleted. This copy stays in your browser.";
   if (!answer.ok) throw new Error(await answer.text());
@@ -90,7 +95,12 @@ async function exchange() {
     list = new List(crypto.randomUUID());
   }
   save();
-  return list.needs_sync() ? "Syncing." : "Synced with the server.";
+  if (answer.headers.get("edits") !== "ignored") {
+    return list.needs_sync() ? SYNCING : "Synced with the server.";
+  }
+  // A viewer makes no edits, but can have those of others before this node does.
+  if (IS_VIEWER) return "Synced with the server.";
+  return "The server has not stored your edits, because the list is too large. Remove some tasks.";
 }
 
 /** Syncs with one request in flight. Even without edits, this fetches those of others. */
@@ -99,8 +109,9 @@ async function sync() {
   isSyncing = true;
   try {
     for (let sent = 0; sent < MAX_REQUESTS; sent++) {
-      element("state").textContent = await exchange();
-      if (isDeleted || !list.needs_sync()) break;
+      const state = await exchange();
+      element("state").textContent = state;
+      if (state !== SYNCING) break;
     }
   } catch (error) {
     element("state").textContent = `Saved in this browser only. ${error}`;
@@ -121,9 +132,11 @@ function show() {
     const done = document.createElement("input");
     done.type = "checkbox";
     done.checked = list.is_done(task);
+    done.disabled = IS_VIEWER;
     done.onchange = () => change(() => list.set(task, done.checked, Date.now()));
     const remove = document.createElement("button");
     remove.textContent = "Remove";
+    remove.hidden = IS_VIEWER;
     remove.ariaLabel = `Remove ${task}`;
     remove.onclick = () => change(() => list.remove(task));
     const label = document.createElement("label");
@@ -135,6 +148,7 @@ function show() {
   element("tasks").replaceChildren(...items);
 }
 
+element("add").hidden = IS_VIEWER;
 element("add").onsubmit = (event) => {
   event.preventDefault();
   const task = /** @type {HTMLInputElement} */ (element("task"));

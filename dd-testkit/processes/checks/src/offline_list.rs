@@ -23,6 +23,8 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(900);
 const MARKUP: &str = "<img src=x onerror=document.title='taken'>";
 /// URL pattern of the endpoint through which the page syncs the list.
 const SERVER: &str = "*/lists/*";
+/// The size limit of the list in bytes. A task counts twice, so one of half that length exceeds it.
+const MAX_SIZE: usize = 100_000;
 /// The status text of a page that is in sync with the server.
 const IN_SYNC: &str = "Synced with the server.";
 /// A script that returns the displayed tasks, with completed ones prefixed by `x`.
@@ -97,6 +99,7 @@ impl Node {
         run.env("NODE", self.name)
             .env("LISTEN", self.listen.to_string())
             .env("HTTP", self.http.to_string())
+            .env("MAX_SIZE", MAX_SIZE.to_string())
             .envs(seed.map(|seed| ("SEED", seed.to_string())))
             .stdout(Stdio::piped());
         let process = Process::start(&mut run, Some).context("starting the example")?;
@@ -173,7 +176,25 @@ impl Lists {
         );
         self.lose_nodes(&at_ann, &at_bob)?;
         self.older_page(&at_ann, &at_bob)?;
+        self.refused_edit(&at_ann, &at_bob)?;
         self.delete(&at_ann, &at_bob)
+    }
+
+    /// Tests a viewer, and a tab whose edit exceeds the size limit.
+    fn refused_edit(&mut self, tab: &Tab, other: &Tab) -> Result<()> {
+        let visitor = self.browser.person()?;
+        let viewer = self.browser.tab(&visitor, &format!("{}?view", self.page))?;
+        self.add(other, &"w".repeat(MAX_SIZE / 2))?;
+        self.says(other, "has not stored your edits")?;
+        self.add(tab, "oats")?;
+        for receiver in [other, &viewer] {
+            self.has(receiver, "oats")?;
+        }
+        self.says(&viewer, IN_SYNC)?;
+        self.click(other, "button[aria-label^=\"Remove www\"]")?;
+        self.says(other, IN_SYNC)?;
+        done("a viewer and a tab whose edit is too large keep receiving");
+        Ok(())
     }
 
     /// Kills each node in turn, while one of the two browsers is offline.
@@ -215,8 +236,7 @@ impl Lists {
             format!("void fetch('tasks', {{method: 'POST', body: new Uint8Array({posted})}})");
         self.browser.run(other, &post)?;
         for task in ["saved", "posted"] {
-            let script = format!("{SHOWN}.includes('{task}')");
-            self.browser.wait(other, &script, &json!(true))?;
+            self.has(other, task)?;
         }
         done("a list that an older page has saved or posts is merged");
         Ok(())
@@ -227,13 +247,11 @@ impl Lists {
         self.add(offline, "unsent")?;
         let delete = "void fetch('lists/tasks-1', {method: 'DELETE'})";
         self.browser.run(tab, delete)?;
-        let is_deleted = format!("{STATE}.includes('was deleted')");
-        self.browser.wait(tab, &is_deleted, &json!(true))?;
+        self.says(tab, "was deleted")?;
         self.browser.block(offline, &[])?;
         self.browser.reload(offline)?;
-        self.browser.wait(offline, &is_deleted, &json!(true))?;
-        let has_edit = format!("{SHOWN}.includes('unsent')");
-        self.browser.wait(offline, &has_edit, &json!(true))?;
+        self.says(offline, "was deleted")?;
+        self.has(offline, "unsent")?;
         done("a deleted list stays deleted, and the browser keeps its unsent edit");
         Ok(())
     }
@@ -287,6 +305,18 @@ impl Lists {
         let script = format!("document.querySelector({}).click()", Value::from(what));
         self.browser.run(tab, &script)?;
         Ok(())
+    }
+
+    /// Waits until the status of `tab` contains `text`.
+    fn says(&mut self, tab: &Tab, text: &str) -> Result<()> {
+        let script = format!("{STATE}.includes('{text}') || {STATE}");
+        self.browser.wait(tab, &script, &json!(true))
+    }
+
+    /// Waits until `tab` shows `task`.
+    fn has(&mut self, tab: &Tab, task: &str) -> Result<()> {
+        let script = format!("{SHOWN}.includes('{task}')");
+        self.browser.wait(tab, &script, &json!(true))
     }
 
     fn shows(&mut self, tabs: &[&Tab], tasks: Value) -> Result<()> {
