@@ -29,6 +29,8 @@ const toText = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte))
 /** @param {string} text */
 const toBytes = (text) => Uint8Array.from(text, (char) => char.charCodeAt(0));
 
+const savedKeys = () => Object.keys(localStorage).filter((key) => key.startsWith(SAVED));
+
 /**
  * Takes a replica for this tab, until it is closed. False if another tab has it.
  * @param {string} id
@@ -44,8 +46,7 @@ const take = (id) =>
 
 /** Two tabs must not save under one key: each takes a replica that no other tab has, or begins a new one. */
 async function takeAny() {
-  const saved = Object.keys(localStorage).filter((key) => key.startsWith(SAVED));
-  for (const key of saved.sort()) {
+  for (const key of savedKeys().sort()) {
     const id = key.slice(SAVED.length);
     if (await take(id)) return id;
   }
@@ -59,25 +60,64 @@ const id = await takeAny();
 let list = new List(crypto.randomUUID());
 let isSyncing = false;
 let isDeleted = false;
+/** @type {Promise<boolean> | undefined} */
+let persistence;
+/** The saved form of the list on the screen. */
+let shown = "";
+/** How the latest request has ended, and why the latest save has failed. */
+let syncState = SYNCING;
+let saveError = "";
 
-/** Saves the list, and shows it if it has changed. */
-function save() {
-  const text = toText(list.save());
-  if (localStorage.getItem(SAVED + id) === text) return;
-  localStorage.setItem(SAVED + id, text);
-  show();
+function showState() {
+  const risk = "Edits that the server lacks are lost when you close this tab.";
+  const saveState = saveError && ` Not saved in this browser (${saveError}). ${risk}`;
+  element("state").textContent = syncState + saveState;
 }
 
-/** @param {Uint8Array} bytes */
-function merge(bytes) {
-  list.merge(bytes);
-  save();
+/** Shows the list if it has changed, and saves it. Returns false if the storage has no room. */
+function save() {
+  const text = toText(list.save());
+  if (text !== shown) show();
+  shown = text;
+  try {
+    if (localStorage.getItem(SAVED + id) !== text) localStorage.setItem(SAVED + id, text);
+    saveError = "";
+  } catch (error) {
+    saveError = error instanceof Error ? error.name : `${error}`;
+  }
+  showState();
+  return saveError === "";
+}
+
+/** Merges the list that is saved under `key`, or sets it aside. @param {string} key */
+function merge(key) {
+  const text = localStorage.getItem(key);
+  try {
+    if (text !== null) list.merge(toBytes(text));
+  } catch (error) {
+    console.error(`Setting ${key} aside. ${error}`);
+    setAside(key);
+  }
 }
 
 /** Moves a saved list to a key that is never merged. @param {string} key */
 function setAside(key) {
-  localStorage.setItem(`damaged/${crypto.randomUUID()}`, localStorage[key]);
+  const text = localStorage.getItem(key);
+  if (text === null) return;
+  // A full storage has no room for a second copy, but for one under a shorter key.
   localStorage.removeItem(key);
+  localStorage.setItem(`damaged/${crypto.randomUUID().slice(-12)}`, text);
+}
+
+/** Deletes the copies of closed tabs, each once this tab has saved its edits. */
+function adoptClosedTabs() {
+  for (const key of savedKeys()) {
+    navigator.locks.request(key, { ifAvailable: true }, (lock) => {
+      if (lock === null) return;
+      merge(key);
+      if (save()) localStorage.removeItem(key);
+    });
+  }
 }
 
 /** Sends one request, and returns the state to show. @returns {Promise<string>} */
@@ -91,7 +131,7 @@ async function exchange() {
   if (!answer.ok) throw new Error(await answer.text());
   if (!list.receive(new Uint8Array(await answer.arrayBuffer()))) {
     console.error("Setting the saved lists aside, because they have diverged from the server's.");
-    Object.keys(localStorage).filter((key) => key.startsWith(SAVED)).forEach(setAside);
+    savedKeys().forEach(setAside);
     list = new List(crypto.randomUUID());
   }
   save();
@@ -109,19 +149,22 @@ async function sync() {
   isSyncing = true;
   try {
     for (let sent = 0; sent < MAX_REQUESTS; sent++) {
-      const state = await exchange();
-      element("state").textContent = state;
-      if (state !== SYNCING) break;
+      syncState = await exchange();
+      showState();
+      if (syncState !== SYNCING) break;
     }
   } catch (error) {
-    element("state").textContent = `Saved in this browser only. ${error}`;
+    syncState = `Not synced with the server. ${error}.`;
+    showState();
   } finally {
     isSyncing = false;
   }
 }
 
-/** Saves a change before anybody else gets it. @param {() => void} edit */
+/** Saves a change, and syncs it even if that fails. @param {() => void} edit */
 function change(edit) {
+  // Asks the browser not to evict the storage, which has the unsent edits. Firefox asks the user.
+  persistence ??= navigator.storage.persist();
   edit();
   save();
   sync();
@@ -156,20 +199,20 @@ element("add").onsubmit = (event) => {
   task.value = "";
 };
 
-// Other tabs of this browser, also without a network, and those that were closed.
+// Other tabs of this browser, also without a network.
 addEventListener("storage", ({ key, newValue }) => {
-  if (key?.startsWith(SAVED) && newValue !== null) merge(toBytes(newValue));
+  if (!key?.startsWith(SAVED) || newValue === null) return;
+  merge(key);
+  save();
 });
-for (const key of Object.keys(localStorage)) {
-  if (!key.startsWith(SAVED)) continue;
-  try {
-    list.merge(toBytes(localStorage[key]));
-  } catch (error) {
-    console.error(`Setting ${key} aside. ${error}`);
-    setAside(key);
-  }
+
+function poll() {
+  // This also tries again after a failure, and restores a copy that the browser has evicted.
+  save();
+  adoptClosedTabs();
+  sync();
 }
-save();
-show();
-sync();
-setInterval(sync, POLL_INTERVAL);
+
+savedKeys().forEach(merge);
+poll();
+setInterval(poll, POLL_INTERVAL);

@@ -142,6 +142,12 @@ impl Browser {
         Ok(())
     }
 
+    /// Leaves the page of `tab`, which releases its locks.
+    pub(crate) fn close(&mut self, tab: Tab) -> Result<()> {
+        self.call("Page.navigate", json!({ "url": "about:blank" }), Some(&tab))?;
+        Ok(())
+    }
+
     pub(crate) fn reload(&mut self, tab: &Tab) -> Result<()> {
         self.run(tab, "window.isOld = true")?;
         self.call("Page.reload", json!({}), Some(tab))?;

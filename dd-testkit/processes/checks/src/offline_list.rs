@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -34,12 +35,19 @@ const SHOWN: &str = "[...document.querySelectorAll('li')].map((item) => \
 const STATE: &str = "document.getElementById('state').textContent";
 /// A script that returns the keys under which a browser saves its lists.
 const KEYS: &str = "Object.keys(localStorage).sort()";
+/// The same, for the copies of tabs that write.
+const COPIES: &str = "Object.keys(localStorage).filter((key) => key.startsWith('tasks/'))";
+/// A script that leaves no room for another character in the storage.
+const FILL_STORAGE: &str = "for (let text = '', step = 1 << 23; step > 0; step >>= 1) \
+    try { text = localStorage.filler = text + 'x'.repeat(step) } catch {}";
+/// The time between two polls of the page.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Test the offline list example in Chromium
 ///
 /// Runs two nodes behind a balancer that alternates. Edits a list in two browsers while one is
 /// offline, in two tabs of one browser, after restoring an older copy of a browser's storage, and
-/// while a node is killed. Checks that all of them converge.
+/// while a node is killed. Also fills and evicts the storage. Checks that all of them converge.
 #[derive(Debug, Args)]
 pub(crate) struct OfflineList {
     /// Browser executable, if it is not installed under a standard name
@@ -177,6 +185,8 @@ impl Lists {
         self.lose_nodes(&at_ann, &at_bob)?;
         self.older_page(&at_ann, &at_bob)?;
         self.refused_edit(&at_ann, &at_bob)?;
+        self.full_storage(&at_bob)?;
+        self.closed_tab_and_eviction(&at_bob)?;
         self.delete(&at_ann, &at_bob)
     }
 
@@ -194,6 +204,65 @@ impl Lists {
         self.click(other, "button[aria-label^=\"Remove www\"]")?;
         self.says(other, IN_SYNC)?;
         done("a viewer and a tab whose edit is too large keep receiving");
+        Ok(())
+    }
+
+    fn full_storage(&mut self, other: &Tab) -> Result<()> {
+        let person = self.browser.person()?;
+        let tab = self.open(&person)?;
+        self.browser.block(&tab, &[SERVER])?;
+        self.browser.run(&tab, FILL_STORAGE)?;
+        self.add(&tab, "figs")?;
+        self.has(&tab, "figs")?;
+        self.says(&tab, "Not saved")?;
+        self.browser.block(&tab, &[])?;
+        self.has(other, "figs")?;
+
+        let second = self.browser.tab(&person, &self.page)?;
+        self.has(&second, "figs")?;
+        self.says(&second, "Not saved")?;
+        // The copy of a closed tab stays while the merged list can't be saved.
+        let keys = self.browser.run(&second, KEYS)?;
+        self.browser.close(tab)?;
+        sleep(2 * POLL_INTERVAL);
+        self.browser.wait(&second, KEYS, &keys)?;
+
+        let damage = format!(
+            "{COPIES}.forEach((key) => localStorage[key] = '?' + localStorage[key].slice(1))"
+        );
+        self.browser.run(&second, &damage)?;
+        let is_kept = format!("{KEYS}.some((key) => key.startsWith('damaged/'))");
+        self.browser.wait(&second, &is_kept, &json!(true))?;
+        self.browser
+            .run(&second, "localStorage.removeItem('filler')")?;
+        self.browser.wait(&second, STATE, &json!(IN_SYNC))?;
+        done("with a full storage, tabs say that they have not saved, and keep syncing");
+        Ok(())
+    }
+
+    fn closed_tab_and_eviction(&mut self, other: &Tab) -> Result<()> {
+        let person = self.browser.person()?;
+        let (tab, closed) = (self.open(&person)?, self.open(&person)?);
+        let copies = format!("{COPIES}.length");
+        self.browser.wait(&tab, &copies, &json!(2))?;
+        for offline in [&tab, &closed] {
+            self.browser.block(offline, &[SERVER])?;
+        }
+        let spy = "navigator.storage.persist = async () => window.hasAsked = true";
+        self.browser.run(&closed, spy)?;
+        self.add(&closed, "kale")?;
+        self.browser
+            .wait(&closed, "window.hasAsked", &json!(true))?;
+        self.browser.close(closed)?;
+        self.browser.wait(&tab, &copies, &json!(1))?;
+
+        self.browser.run(&tab, "localStorage.clear()")?;
+        self.browser.wait(&tab, &copies, &json!(1))?;
+        self.browser.reload(&tab)?;
+        self.has(&tab, "kale")?;
+        self.browser.block(&tab, &[])?;
+        self.has(other, "kale")?;
+        done("an unsent edit outlives its tab's copy, and an eviction of the storage");
         Ok(())
     }
 
