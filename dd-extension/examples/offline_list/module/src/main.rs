@@ -25,12 +25,12 @@ fn main() -> Result<(), Box<dyn Error>> {
         .nth(2)
         .ok_or("cannot find the target directory")?;
     let release = env::args_os().nth(2).filter(|option| option == "--release");
-    let profile = release.as_ref().map_or("debug", |_| "release");
+    let profile = release.as_ref().map_or("debug", |_| "browser");
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .args(["build", "--quiet", "--lib"])
-        .args(release)
+        .args(release.as_ref().map(|_| "--profile=browser"))
         .args(["--target", "wasm32-unknown-unknown", "--target-dir"])
         .arg(target);
     if !cargo.status()?.success() {
@@ -41,6 +41,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .input_path(built.join("offline_list_module.wasm"))
         .out_name("list")
         .omit_default_module_path(false)
+        .remove_name_section(release.is_some())
         .typescript(true)
         .ts_typed_array_buffers(true)
         .web(true)?
