@@ -16,6 +16,9 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 /// Maps each note's title to its text.
 pub(crate) type Notes = LwwMap<String, String>;
 
+/// Maximum number of requests in a row. A sync usually takes one or two.
+const MAX_REQUESTS: usize = 8;
+
 /// Decides who starts again if two replicas have diverged.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Role {
@@ -141,29 +144,54 @@ impl Device {
         needs_sync.then(|| self.message(peer)).transpose()
     }
 
-    /// Returns a message for `peer`. If a server can only respond, its clients also send one every
-    /// few seconds, to fetch the edits of others.
+    /// Returns a message for `peer`, even if there is nothing new.
     pub(crate) fn message(&mut self, peer: &str) -> Result<Vec<u8>> {
         // A message tells the peer that we have its edits, so they must be on the disk first.
         self.store()?;
         Ok(self.notes.sync_message(peer))
     }
 
-    pub(crate) fn receive(&mut self, peer: &str, message: &[u8]) -> Result {
+    /// Merges a `message` of `peer`. Returns `false` if it is unreadable, as the page of a captive
+    /// portal is.
+    pub(crate) fn receive(&mut self, peer: &str, message: &[u8]) -> Result<bool> {
         let before = self.notes.snapshot();
         match self.notes.receive(peer, message) {
             Ok(()) => {}
+            Err(error @ SyncError::Unreadable(_)) => {
+                println!("From {peer}: {error}");
+                return Ok(false);
+            }
             Err(error @ SyncError::Diverged) if self.role == Role::Client => {
                 self.keep_for_the_user(&self.notes.save(), &error)?;
                 self.notes = Causal::new(random_id()?);
             }
-            // Keep syncing, which repeats the message or tells the peer.
+            // Keep syncing, which fetches the whole value or tells the peer.
             Err(error) => println!("From {peer}: {error}"),
         }
         for (title, _old, _new) in before.view().differences(&self.notes.view()) {
             println!("Redrawing {title:?}");
         }
-        self.store()
+        self.store()?;
+        Ok(true)
+    }
+
+    /// Polls a server that can only respond, as over HTTP. Call this after each edit, and every few
+    /// seconds. Returns whether the server has all edits.
+    pub(crate) fn request(
+        &mut self,
+        peer: &str,
+        mut send: impl FnMut(Vec<u8>) -> Result<Vec<u8>>,
+    ) -> Result<bool> {
+        for _ in 0..MAX_REQUESTS {
+            let response = send(self.message(peer)?)?;
+            if !self.receive(peer, &response)? {
+                break;
+            }
+            if !self.notes.needs_sync(peer) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Answers a client that has one request in flight at a time, as over HTTP. There is no

@@ -16,6 +16,8 @@ use std::fs;
 use device::{Device, Result, Role};
 
 const SERVER: &str = "server";
+/// More timer ticks than a sync over the lossy network takes.
+const MAX_TICKS: usize = 100;
 
 /// Loses every fifth message, and damages every eleventh.
 #[derive(Default)]
@@ -36,7 +38,8 @@ impl Network {
         if self.sent.is_multiple_of(11) {
             message.pop();
         }
-        to.receive(from, &message)
+        to.receive(from, &message)?;
+        Ok(())
     }
 
     /// Connects `client` to `server`, and returns the server's name for it.
@@ -50,7 +53,7 @@ impl Network {
 
     /// Stands in for the timers of connected devices, until none has anything to send.
     fn settle(&mut self, server: &mut Device, clients: &mut [(String, &mut Device)]) -> Result {
-        loop {
+        for _ in 0..MAX_TICKS {
             let before = self.sent;
             for (peer, client) in &mut *clients {
                 self.carry(client.poll(SERVER)?, peer, server)?;
@@ -60,6 +63,7 @@ impl Network {
                 return Ok(());
             }
         }
+        Err("the devices keep sending".into())
     }
 
     /// Connects the named `clients`, syncs them, and disconnects them again.
@@ -126,8 +130,7 @@ fn main() -> Result {
 
     println!("The phone writes again, and sends that as a request.");
     phone.write("work", "the report is sent")?;
-    let response = server.respond("phone", &phone.message(SERVER)?)?;
-    phone.receive(SERVER, &response)?;
+    assert!(phone.request(SERVER, |request| server.respond("phone", &request))?);
     network.sync(&mut server, [("laptop", &mut laptop)])?;
 
     drop(laptop);

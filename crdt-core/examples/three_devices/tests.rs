@@ -212,3 +212,18 @@ fn a_file_of_another_version_stays_in_place() -> Result {
     assert_eq!(fs::read(files.path("phone"))?, b"\x09later");
     Ok(())
 }
+
+#[test]
+fn a_poll_ends_at_a_captive_portal_and_at_a_server_that_stores_nothing() -> Result {
+    let files = Files::new()?;
+    let (mut phone, mut requests) = (files.start_with_notes("phone")?, 0);
+    let portal = |_| {
+        requests += 1;
+        Ok(b"<h1>Please log in</h1>".to_vec())
+    };
+    assert!(!phone.request(SERVER, portal)?);
+    assert_eq!(requests, 1);
+    let mut server = files.start(SERVER)?;
+    assert!(!phone.request(SERVER, |_| server.message("phone"))?);
+    Ok(())
+}

@@ -15,6 +15,7 @@ mod budgets;
 mod closures;
 mod cluster;
 mod disk;
+mod documents_recipe;
 mod embedding;
 mod error;
 mod executors;
