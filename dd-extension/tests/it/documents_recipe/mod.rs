@@ -1,5 +1,6 @@
 //! The program of `docs/documents.md`, as printed there.
 
+mod removed_data;
 mod tests;
 
 use std::time::UNIX_EPOCH;
