@@ -10,6 +10,7 @@ const PROCESS_CHECKS: &[&str] = &[
     "workers",
     "service",
     "carts",
+    "documents",
     "broker",
     "recipes",
     "upgrade",

@@ -8,7 +8,7 @@ pub mod cluster;
 mod memory;
 pub mod skip;
 
-pub use memory::resident;
+pub use memory::{peak_resident, resident};
 
 /// The commit of the last release, which `cargo xtask upgrade` and `cargo xtask semver` compare
 /// with.

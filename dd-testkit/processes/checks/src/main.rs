@@ -7,6 +7,7 @@ mod carts;
 mod crash;
 #[cfg(target_os = "linux")]
 mod deployments;
+mod documents;
 mod failover;
 mod ledger;
 mod memory_limits;
@@ -31,6 +32,10 @@ enum Command {
     Workers(workers::Workers),
     Service(service::Service),
     Carts(carts::Carts),
+    /// Check that nodes keep serving documents through costly requests, and measure those. Linux only
+    Documents,
+    #[command(hide = true)]
+    DocumentsNode(documents::DocumentsNode),
     Broker(broker::Broker),
     Recipes(recipes::Recipes),
     Upgrade(upgrade::Upgrade),
@@ -53,6 +58,8 @@ fn main() -> ExitCode {
         Command::Workers(workers) => workers.run(),
         Command::Service(service) => service.run(),
         Command::Carts(carts) => carts.run(),
+        Command::Documents => documents::run(),
+        Command::DocumentsNode(node) => node.run(),
         Command::Broker(broker) => broker.run(),
         Command::Recipes(recipes) => recipes.run(),
         Command::Upgrade(upgrade) => upgrade.run(),

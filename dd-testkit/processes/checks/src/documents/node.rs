@@ -1,0 +1,127 @@
+//! A service for documents, as the manual has it, with a minimal protocol instead of HTTP.
+//!
+//! A connection carries one request: a line with the names of the document and the device, and then
+//! the sync message. The response is a [`Status`] byte, and then the message.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::thread::spawn;
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use dd_extension::documents::{DocumentError, Documents};
+use dd_extension::types::{OrMap, OrSet};
+use dd_extension::{
+    Cluster, ClusterConfig, Consistency, DistributedData, Identity, Store, StoreConfig,
+};
+use tokio::runtime::Runtime;
+
+/// The tags of each card.
+pub(super) type Board = OrMap<u32, OrSet<String>>;
+
+pub(super) const MAX_SIZE: usize = 4_000_000;
+const CACHE_SIZE: usize = 64 << 20;
+
+static DD: DistributedData = DistributedData::new();
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Status {
+    Stored,
+    /// The request was answered, but its edits exceed the size limit.
+    Ignored,
+    /// The request was not answered, because of its length or its names.
+    TooLarge,
+}
+
+/// Sends `message` to the node at `address`, and returns the status and the rest of the response.
+pub(super) fn request(
+    address: SocketAddr,
+    head: &str,
+    message: &[u8],
+) -> Result<(Status, Vec<u8>)> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.write_all(&[head.as_bytes(), b"\n", message].concat())?;
+    stream.shutdown(Shutdown::Write)?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    let all = [Status::Stored, Status::Ignored, Status::TooLarge];
+    match response
+        .split_first()
+        .and_then(|(it, rest)| Some((all.get(usize::from(*it))?, rest)))
+    {
+        Some((status, rest)) => Ok((*status, rest.to_vec())),
+        None => bail!("the node at {address} did not answer"),
+    }
+}
+
+/// Run one node of `documents`. Answers each line of input with the bytes that it has sent to peers
+#[derive(Debug, Args)]
+pub(crate) struct DocumentsNode {
+    name: String,
+    listen: SocketAddr,
+    devices: SocketAddr,
+    seed: Option<SocketAddr>,
+}
+
+impl DocumentsNode {
+    pub(crate) fn run(self) -> Result<()> {
+        let runtime = Runtime::new()?;
+        let (_cluster, store) = runtime.block_on(self.start())?;
+        let boards = Documents::new(&store, "board/", CACHE_SIZE).with_max_size(MAX_SIZE);
+        let (listener, handle) = (TcpListener::bind(self.devices)?, runtime.handle().clone());
+        let service = (store.clone(), boards);
+        spawn(move || {
+            for stream in listener.incoming() {
+                let ((store, boards), handle) = (service.clone(), handle.clone());
+                let serve = move || {
+                    let mut stream = stream?;
+                    let (status, response) = respond(&boards, &mut stream)?;
+                    handle.block_on(store.confirmed_seen(Consistency::majority()))?;
+                    anyhow::Ok(stream.write_all(&[&[status as u8], &response[..]].concat())?)
+                };
+                spawn(|| serve().inspect_err(|error| eprintln!("{error:#}")));
+            }
+        });
+        for line in std::io::stdin().lines() {
+            line?;
+            runtime.block_on(store.confirmed_seen(Consistency::All))?;
+            let sent = store.status()?.replica.counts.sent;
+            println!(
+                "{}",
+                sent.kinds().iter().map(|(_, it)| it.bytes).sum::<u64>()
+            );
+        }
+        Ok(())
+    }
+
+    async fn start(&self) -> Result<(Cluster, Store)> {
+        let identity = Identity::dev(&"documents".parse()?, &self.name.parse()?, "a secret")?;
+        let config = ClusterConfig::new(self.listen).identity(identity);
+        let cluster = match self.seed {
+            Some(seed) => Cluster::join(config.seed(seed.to_string())).await?,
+            None => Cluster::bootstrap(config).await?,
+        };
+        let store = DD.start(&cluster, StoreConfig::default()).await?;
+        store.ready().await?;
+        Ok((cluster, store))
+    }
+}
+
+fn respond(boards: &Documents<Board>, stream: &mut TcpStream) -> Result<(Status, Vec<u8>)> {
+    let (mut stream, mut head, mut request) = (BufReader::new(stream), String::new(), Vec::new());
+    stream.read_line(&mut head)?;
+    let (name, device) = head.split_once(' ').context("no device")?;
+    let max = boards.max_request_size() as u64;
+    (&mut stream).take(max).read_to_end(&mut request)?;
+    if std::io::copy(&mut stream, &mut std::io::sink())? > 0 {
+        return Ok((Status::TooLarge, Vec::new()));
+    }
+    match boards.sync(name, device, &request) {
+        Err(DocumentError::TooLarge { .. }) => {}
+        response => return Ok((Status::Stored, response?)),
+    }
+    match boards.sync_read_only(name, device, &request) {
+        Err(DocumentError::TooLarge { .. }) => Ok((Status::TooLarge, Vec::new())),
+        response => Ok((Status::Ignored, response?.message)),
+    }
+}
