@@ -9,8 +9,12 @@ use dd_crdt_encoding::Name;
 use dd_crdt_kernel::{ChangeObserver, DotStore, EntryRef, ValueRef};
 use siphasher::sip::SipHasher13;
 
+/// Upper bounds for the heap bytes that an entry takes in addition to its path and payload.
+const ENTRY_OVERHEAD: usize = 64;
+const BYTES_PER_SPARE_BYTE: usize = 8;
+
 /// Keeps the high half of a store's sum equal to the sum of the hashes of its live entries, and the
-/// low half to the total length of their paths.
+/// low half to the sum of their [sizes](entry_size).
 ///
 /// It does nothing until the digest is first read, so a value that never syncs does not pay for it.
 #[derive(Clone, Default)]
@@ -24,8 +28,8 @@ impl Digest {
         (self.sum(store) >> 64) as u64
     }
 
-    /// Returns the bytes of all paths that the digest of `store` hashes.
-    pub(crate) fn path_bytes(&mut self, store: &mut DotStore) -> u64 {
+    /// Returns the total [size](entry_size) of the live entries of `store`.
+    pub(crate) fn live_size(&mut self, store: &mut DotStore) -> u64 {
         self.sum(store) as u64
     }
 
@@ -53,10 +57,20 @@ impl ChangeObserver for Digest {
         if !self.is_current {
             return 0;
         }
-        let len: usize = path.iter().map(|name| name.len()).sum();
-        let amount = |entry| u128::from(hash_entry(path, entry)) << 64 | len as u128;
+        let amount =
+            |entry| u128::from(hash_entry(path, entry)) << 64 | entry_size(path, entry) as u128;
         new.map_or(0, amount).wrapping_sub(old.map_or(0, amount))
     }
+}
+
+/// Returns the bytes that hashing `entry` reads, rounded up to what it can take in a tree. Unlike its
+/// real memory, this does not depend on how the tree was built.
+fn entry_size(path: &[Name], entry: EntryRef<'_>) -> usize {
+    let mut len: usize = path.iter().map(|name| name.len()).sum();
+    if let ValueRef::Bytes(bytes) = entry.value {
+        len += bytes.len();
+    }
+    ENTRY_OVERHEAD + len + len / BYTES_PER_SPARE_BYTE
 }
 
 fn hash_entry(path: &[Name], entry: EntryRef<'_>) -> u64 {

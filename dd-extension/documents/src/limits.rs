@@ -73,19 +73,24 @@ impl Limits {
     }
 
     /// Fails if `draft` is above the size limit, unless it only differs from `stored` by a removal.
+    /// Collects its tombstones if they are what exceeds the limit.
     pub(crate) fn check_draft(
         self,
         stored: &UntypedValue,
         draft: &mut UntypedValue,
     ) -> Result<(), DocumentError> {
-        let size = draft.size();
-        if size <= self.max_size || !stored.differs_from(draft) {
+        if draft.size() <= self.max_size || !stored.differs_from(draft) {
             return Ok(());
         }
+        // Replicas keep different tombstones, so those should not decide whether a value fits.
+        if draft.live_size() <= self.max_size {
+            draft.collect_all();
+        }
+        let size = draft.size();
         let removed = stored.entries().saturating_sub(draft.entries());
         let growth = size.saturating_sub(stored.clone().size());
         let may_grow = size / 2 < self.max_size || growth / MAX_GROWTH_PER_REMOVAL < removed;
-        match is_removal(stored, draft, may_grow) {
+        match size <= self.max_size || is_removal(stored, draft, may_grow) {
             true => Ok(()),
             false => Err(self.too_large(size)),
         }

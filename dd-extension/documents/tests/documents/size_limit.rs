@@ -47,12 +47,12 @@ async fn a_long_key_counts_for_each_element_below_it() {
         added.unwrap();
         sync(&mut phone, &node)
     };
-    add(0..90).unwrap();
-    assert_too_large(add(90..110));
+    add(0..80).unwrap();
+    assert_too_large(add(80..100));
     // These are refused before they are merged, so the error only counts the new paths.
     let len = 1000 * (key.len() + size_of::<u32>());
     let max = MAX_SIZE;
-    assert_eq!(add(110..1090), Err(DocumentError::TooLarge { len, max }));
+    assert_eq!(add(100..1080), Err(DocumentError::TooLarge { len, max }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +67,13 @@ async fn a_document_at_the_limit_is_accepted_whole() {
             next += 1;
             let card = [next, rng.next_u64(), rng.next_u64() % 50][seed as usize % 3];
             let (field, text) = (rng.below(40) as u8, "x".repeat(rng.below(40 << seed)));
-            let result = node.update(NAME, |cards| cards.entry(&card).insert(&field, &text));
+            let removes = seed % 2 == 1 && rng.chance(40);
+            let result = node.update(NAME, |cards| {
+                cards.entry(&card).insert(&field, &text);
+                if removes {
+                    cards.entry(&card).remove(&field);
+                }
+            });
             refusals += usize::from(result.is_err());
         }
         let mut phone = device(1);
@@ -76,7 +82,26 @@ async fn a_document_at_the_limit_is_accepted_whole() {
         sync(&mut phone, &node).unwrap();
         assert!(node.get(NAME).unwrap().view() == phone.view());
         node.merge("copy", &phone.save()).unwrap();
+        assert!(node.get("copy").unwrap().view() == phone.view());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_a_refused_element_lets_the_other_edits_through() {
+    let cluster = one_node(StoreConfig::default()).await;
+    let node = limited::<OrSet<String>>(&cluster.store("a"));
+    let mut phone = device::<OrSet<String>>(1);
+    let long = ["x", "y"].map(|it| it.repeat(MAX_SIZE / 2));
+    for element in [&long[0], &long[1], "bread"] {
+        phone.update(|set| set.insert(element)).unwrap();
+    }
+    assert_too_large(sync(&mut phone, &node));
+    // The tombstones are as large as the elements.
+    phone
+        .update(|set| long.iter().all(|it| set.remove(it)))
+        .unwrap();
+    sync(&mut phone, &node).unwrap();
+    assert!(node.save(NAME).unwrap().len() < 1000);
 }
 
 #[tokio::test(start_paused = true)]

@@ -112,7 +112,7 @@ async fn a_poll_ends_at_a_captive_portal_and_at_a_deleted_list() {
 #[tokio::test(start_paused = true)]
 async fn a_device_learns_that_its_edits_are_not_stored_and_keeps_receiving() {
     let (_cluster, [a, ..]) = start().await;
-    for (number, caller, tasks) in [(1, VIEWER, 1), (2, WRITER, 40)] {
+    for (number, caller, tasks) in [(1, VIEWER, 1), (2, WRITER, 80)] {
         let mut device = device(number);
         (0..tasks).for_each(|task| add(&mut device, &format!("{task:060000}")));
         for task in ["bread", "milk"].map(|task| format!("{task} {number}")) {

@@ -24,8 +24,8 @@ const BUILD_TIMEOUT: Duration = Duration::from_secs(900);
 const MARKUP: &str = "<img src=x onerror=document.title='taken'>";
 /// URL pattern of the endpoint through which the page syncs the list.
 const SERVER: &str = "*/lists/*";
-/// The size limit of the list in bytes. A task counts twice, so one of half that length exceeds it.
-const MAX_SIZE: usize = 100_000;
+/// The size limit of the list in bytes. One task can exceed it.
+const MAX_SIZE: usize = 50_000;
 /// The status text of a page that is in sync with the server.
 const IN_SYNC: &str = "Synced with the server.";
 /// A script that returns the displayed tasks, with completed ones prefixed by `x`.
@@ -194,7 +194,7 @@ impl Lists {
     fn refused_edit(&mut self, tab: &Tab, other: &Tab) -> Result<()> {
         let visitor = self.browser.person()?;
         let viewer = self.browser.tab(&visitor, &format!("{}?view", self.page))?;
-        self.add(other, &"w".repeat(MAX_SIZE / 2))?;
+        self.add(other, &"w".repeat(MAX_SIZE))?;
         self.says(other, "has not stored your edits")?;
         self.add(tab, "oats")?;
         for receiver in [other, &viewer] {
