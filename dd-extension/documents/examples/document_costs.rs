@@ -1,4 +1,5 @@
-//! Measures what an edit of a document costs on three nodes, for the docs.
+//! Measures what an edit of a document costs on three nodes, for the docs. Arguments select the
+//! workloads whose names contain them.
 //!
 //! ```text
 //! cargo run --profile checked -p dd-documents --example document_costs
@@ -25,6 +26,7 @@ record! {
         title: LwwRegister<String>,
         due: LwwRegister<u32>,
         done: EwFlag,
+        changed: LwwRegister<u64>,
     }
 }
 
@@ -45,12 +47,36 @@ struct Workload {
     edits: usize,
     /// The number of replica IDs that have written before.
     ids: u64,
-    /// Whether all of those wrote the entry that the edits overwrite.
-    is_contended: bool,
+    stamp: Stamp,
     /// Whether each device always uses the same node.
     is_sticky: bool,
     /// Whether devices restart and nodes lose their caches, every `UNSTEADY_EDITS`.
     is_unsteady: bool,
+}
+
+/// Where each edit records its time, including those of the earlier IDs.
+#[derive(Clone, Copy)]
+enum Stamp {
+    Nowhere,
+    /// In one field of the document, which all IDs have therefore written.
+    Shared,
+    /// In the edited task. Readers take the latest time of any task.
+    PerTask,
+}
+
+impl Workload {
+    /// Makes the edit number `n`.
+    fn edit(self, device: &mut Causal<Tasks>, n: u64) -> Result {
+        let task = n % self.tasks;
+        set_title(device, task, n)?;
+        let stamped = match self.stamp {
+            Stamp::Nowhere => return Ok(()),
+            Stamp::Shared => 0,
+            Stamp::PerTask => task,
+        };
+        device.update(|tasks| tasks.entry(&stamped).changed().set(&n))?;
+        Ok(())
+    }
 }
 
 /// Sizes are in bytes.
@@ -105,8 +131,7 @@ fn document(workload: Workload, rng: &mut Rng) -> Result<Causal<Tasks>> {
     }
     for id in 0..workload.ids {
         tasks = tasks.fork(ReplicaId::new(rng.next_u64(), 0))?;
-        let task = if workload.is_contended { 0 } else { id };
-        set_title(&mut tasks, task % workload.tasks, id)?;
+        workload.edit(&mut tasks, id)?;
     }
     Ok(tasks)
 }
@@ -175,8 +200,7 @@ async fn measure(workload: Workload) -> Result<Costs> {
             let node = bench.rng.below(NODES.len());
             bench.nodes[node] = open(&bench.cluster.store(NODES[node]), CACHE_SIZE);
         }
-        let task = if workload.is_contended { 0 } else { random };
-        set_title(&mut devices[at], task % workload.tasks, random)?;
+        workload.edit(&mut devices[at], random)?;
         let first = bench.requests.len();
         bench.sync(at, &mut devices[at], workload.is_sticky).await?;
         times.push(bench.requests[first..].iter().map(|it| it.0).sum());
@@ -210,7 +234,7 @@ fn plain(tasks: u64, edits: usize) -> Workload {
         tasks,
         edits,
         ids: 0,
-        is_contended: false,
+        stamp: Stamp::Nowhere,
         is_sticky: false,
         is_unsteady: false,
     }
@@ -232,11 +256,12 @@ fn main() -> Result {
         is_sticky: true,
         ..aged(1000)
     };
-    let contended = Workload {
-        is_contended: true,
-        edits: 200,
+    let stamped = |stamp, edits| Workload {
+        stamp,
+        edits,
         ..aged(1000)
     };
+    let names = Vec::from_iter(std::env::args().skip(1));
     for (name, workload) in [
         ("1000 tasks", plain(1000, 4000)),
         ("10 000 tasks", plain(10_000, 20_000)),
@@ -245,9 +270,15 @@ fn main() -> Result {
         ("1000 IDs, with restarts and evictions", unsteady(1000)),
         ("4000 IDs", aged(4000)),
         ("4000 IDs, with restarts and evictions", unsteady(4000)),
-        ("an entry that 1000 IDs have overwritten", contended),
+        ("1000 IDs, with a shared stamp", stamped(Stamp::Shared, 200)),
+        (
+            "1000 IDs, with a stamp per task",
+            stamped(Stamp::PerTask, 2000),
+        ),
     ] {
-        println!("{name}: {:.2?}", measure(workload)?);
+        if names.is_empty() || names.iter().any(|it| name.contains(it)) {
+            println!("{name}: {:.2?}", measure(workload)?);
+        }
     }
     Ok(())
 }
