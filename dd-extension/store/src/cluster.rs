@@ -376,13 +376,15 @@ impl Cluster {
 
     /// Removes a permanently lost member, so that it no longer counts towards majorities.
     ///
-    /// A member that is down is not otherwise removed, however long it is silent, because it may
-    /// only be partitioned.
+    /// Silence alone never removes a member, because it may only be partitioned. The cluster only
+    /// removes one by itself if `ClusterConfig::nodes` or `ClusterConfig::disposable` says that it
+    /// has been replaced.
     ///
     /// Do not remove partitioned nodes: if each side removes the other, both have their own
     /// majorities. A removed node that is still running rejoins as a new member. If it returns
-    /// within a day (`SwimTiming::remove_after`), all of its writes are merged. After that it is
-    /// reset, and writes that only it had are lost.
+    /// within the grace period (`ClusterConfig::removal_grace`, a day by default), all of its writes
+    /// are merged. After that it is reset. It then sets its data directory aside, and without one,
+    /// the writes that only it had are lost.
     ///
     /// The removal happens asynchronously, provided that a store is running or none has been
     /// started yet. [`members`](Self::members) then shows the node as removed.
