@@ -278,7 +278,7 @@ impl Cluster {
 
     /// Returns the members as seen by this node, including itself, sorted by name.
     ///
-    /// Members that left or were removed stay in the list for a day or two. After the store stops,
+    /// Members that left or were removed stay in the list for up to two days. After the store stops,
     /// this node is listed as having left, and the others keep their last known state.
     pub fn members(&self) -> Vec<Member> {
         self.0.members()
