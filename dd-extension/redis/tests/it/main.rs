@@ -29,6 +29,7 @@ mod memory;
 mod memory_pressure;
 mod message_relay;
 mod monitor;
+mod moving_scans;
 mod pair;
 mod random_picks;
 mod replies;

@@ -1,4 +1,8 @@
 //! Option parsing and pagination shared by `SCAN`, `SSCAN`, `HSCAN` and `ZSCAN`.
+//!
+//! A scan visits names in order. If a writer adds time-ordered names faster than that, the scan would
+//! follow it for ever, although Redis promises an end unless the collection keeps growing. So once a
+//! scan has visited twice the collection's size, each page is twice as large as the last.
 
 use std::ops::Bound;
 
@@ -7,7 +11,7 @@ use dd_redis_protocol::{ErrorReply, Reply};
 
 use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::glob;
-use crate::keyspace::cursors::{Cursors, number};
+use crate::keyspace::cursors::{Cursors, Progress, number};
 
 /// Number of elements to examine per call if the client gives no `COUNT`.
 const DEFAULT_COUNT: usize = 10;
@@ -25,17 +29,10 @@ pub(super) fn end(cursor: &[u8], reply: &mut Reply) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Writes a cursor that resumes after `next`, or ends the scan. The caller must then write the page
-/// as an array.
-pub(super) fn begin_reply(cursors: &Cursors, next: Option<&[u8]>, reply: &mut Reply) {
-    let cursor = next.map_or(0, |name| cursors.after(name));
-    reply.array(2);
-    reply.bulk_str(&cursor.to_string());
-}
-
 /// The position and options of one scan call.
 pub(super) struct Scan<'a> {
     pub(super) after: Option<Vec<u8>>,
+    progress: Progress,
     pattern: Option<&'a [u8]>,
     pub(super) count: usize,
     pub(super) kind: Option<&'a [u8]>,
@@ -52,6 +49,7 @@ impl<'a> Scan<'a> {
     ) -> Result<Self, ErrorReply> {
         let mut scan = Self {
             after: None,
+            progress: Progress::default(),
             pattern: None,
             count: DEFAULT_COUNT,
             kind: None,
@@ -83,8 +81,39 @@ impl<'a> Scan<'a> {
                 return Err(ErrorReply::SYNTAX);
             }
         }
-        scan.after = cursors.resume_after(args[0])?;
+        if let Some((after, progress)) = cursors.resume_after(args[0])? {
+            scan.after = Some(after);
+            scan.progress = progress;
+            scan.count = scan.count.max(progress.min_count);
+        }
         Ok(scan)
+    }
+
+    /// Writes a cursor that resumes after `next`, or ends the scan. The caller must then write the
+    /// page as an array. It has `visited` that many elements of a collection of `size`.
+    pub(super) fn begin_reply(
+        &self,
+        cursors: &Cursors,
+        next: Option<&[u8]>,
+        visited: usize,
+        size: impl FnOnce() -> usize,
+        reply: &mut Reply,
+    ) {
+        let cursor = next.map_or(0, |name| cursors.after(name, self.advance(visited, size)));
+        reply.array(2);
+        reply.bulk_str(&cursor.to_string());
+    }
+
+    fn advance(&self, visited: usize, size: impl FnOnce() -> usize) -> Progress {
+        let mut progress = self.progress;
+        progress.visited = progress.visited.saturating_add(visited);
+        progress.min_count = 0;
+        if self.after.is_none() {
+            progress.initial_size = size();
+        } else if progress.visited / 2 > progress.initial_size && progress.visited / 2 > size() {
+            progress.min_count = MAX_COUNT.min(2 * self.count);
+        }
+        progress
     }
 
     /// Returns the bound at which the scan resumes.
@@ -111,7 +140,8 @@ impl<'a> Scan<'a> {
         let mut rest = elements.iter_from(self.from());
         let mut page: Vec<_> = rest.by_ref().take(count).collect();
         let last = page.last().filter(|_| rest.next().is_some());
-        begin_reply(cursors, last.map(|(name, _)| *name), reply);
+        let next = last.map(|(name, _)| *name);
+        self.begin_reply(cursors, next, page.len(), || elements.len(), reply);
         page.retain(|(name, _)| self.matches(name));
         page
     }
