@@ -42,6 +42,7 @@ pub fn run(mode: Mode) -> Result<()> {
         compare(&options, &workload::chat(), libraries!())?,
         compare(&options, &workload::playlist(), libraries!())?,
         compare(&options, &workload::board(), libraries!())?,
+        compare(&options, &workload::aged_board(), libraries!())?,
         compare(&options, &workload::appended_numbers(), libraries!())?,
         compare(&options, &workload::concurrent_writes(), libraries!())?,
     ];

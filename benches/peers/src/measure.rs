@@ -28,7 +28,10 @@ pub(crate) struct Costs {
     pub(crate) apply: Duration,
     pub(crate) load: Duration,
     pub(crate) sent: usize,
-    pub(crate) stored: usize,
+    /// These are `None` for a library without a sync protocol, or without a file of records.
+    pub(crate) synced_per_edit: Option<f64>,
+    pub(crate) appended: Option<usize>,
+    pub(crate) rewritten: Option<usize>,
     pub(crate) file: usize,
     pub(crate) zlib_file: usize,
     pub(crate) edited_heap: usize,
@@ -52,7 +55,7 @@ pub(crate) fn run<M: Model>(
         },
     };
     let [measured, other] = match workload.writers {
-        Writers::One | Writers::Alternating => run.edit_in_turns()?,
+        Writers::One | Writers::Alternating | Writers::Restarting => run.edit_in_turns()?,
         Writers::Concurrent => run.edit_concurrently()?,
     };
     let state = measured.read()?;
@@ -64,6 +67,7 @@ pub(crate) fn run<M: Model>(
     run.reload(measured, &state)?;
     if mode == Mode::Sizes {
         run.store(&state)?;
+        run.costs.synced_per_edit = (library.synced_bytes)(workload)?;
     }
     run.costs.sent = run.deltas.iter().map(Vec::len).sum();
     Ok(run.costs)
@@ -85,13 +89,18 @@ impl<M: Model> Run<'_, M> {
         let mut devices = [self.new_device()?, self.new_device()?];
         for (turn, edits) in self.workload.edits.chunks(EDITS_PER_TURN).enumerate() {
             let writer = match self.workload.writers {
-                Writers::Alternating => turn % 2,
-                _ => 0,
+                Writers::One => 0,
+                _ => turn % 2,
             };
             let first_delta = self.deltas.len();
 
-            let start = ThreadTime::now();
+            let mut start = ThreadTime::now();
             for edit in edits {
+                if self.workload.restarts_before(self.deltas.len()) {
+                    self.costs.edit += start.elapsed();
+                    devices[writer].restart(self.ids.u128(..))?;
+                    start = ThreadTime::now();
+                }
                 self.deltas.push(devices[writer].edit(edit)?);
             }
             self.costs.edit += start.elapsed();
@@ -153,10 +162,10 @@ impl<M: Model> Run<'_, M> {
 
     /// Stores the deltas on a third device, and checks that its file loads as `state`.
     fn store(&mut self, state: &M) -> Result<()> {
-        let stored = self.new_device()?.store_each(&self.deltas)?;
-        self.costs.stored = stored.written_bytes;
-        if let Some(file) = stored.file {
-            let loaded = (self.library.load)(&file, self.ids.u128(..))?;
+        if let Some(stored) = self.new_device()?.store_each(&self.deltas)? {
+            self.costs.appended = Some(stored.appended_bytes);
+            self.costs.rewritten = Some(stored.rewritten_bytes);
+            let loaded = (self.library.load)(&stored.file, self.ids.u128(..))?;
             ensure!(
                 loaded.read()? == *state,
                 "the incrementally saved file has another state"

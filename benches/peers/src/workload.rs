@@ -11,6 +11,8 @@ use crate::model::{Board, Card, CardChange, Entry, Log, Model, Playlist, Playlis
 const EDITS: u32 = 6000;
 /// Number of songs or cards that are added before the other edits begin.
 const INITIAL_ITEMS: u32 = 1000;
+/// This gives 1000 IDs, as a year of three starts a day does.
+const EDITS_PER_START: usize = 6;
 const COLUMNS: [&str; 4] = ["backlog", "todo", "doing", "review"];
 
 pub(crate) struct Workload<M: Model> {
@@ -21,6 +23,13 @@ pub(crate) struct Workload<M: Model> {
     pub(crate) outcomes: Vec<M>,
 }
 
+impl<M: Model> Workload<M> {
+    /// Returns `true` if the writer takes a new ID before the edit `number`.
+    pub(crate) fn restarts_before(&self, number: usize) -> bool {
+        self.writers == Writers::Restarting && number.is_multiple_of(EDITS_PER_START)
+    }
+}
+
 /// Which devices make the edits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Writers {
@@ -28,6 +37,8 @@ pub(crate) enum Writers {
     One,
     /// Two devices take turns.
     Alternating,
+    /// The same, and the writer restarts under a new ID every [`EDITS_PER_START`].
+    Restarting,
     /// Each edit comes from its own device, which has seen no other edit.
     Concurrent,
 }
@@ -45,6 +56,10 @@ pub(crate) fn playlist() -> Workload<Playlist> {
 
 pub(crate) fn board() -> Workload<Board> {
     sequential("board", Writers::Alternating, board_edit)
+}
+
+pub(crate) fn aged_board() -> Workload<Board> {
+    sequential("aged", Writers::Restarting, board_edit)
 }
 
 pub(crate) fn appended_numbers() -> Workload<Log<u32>> {

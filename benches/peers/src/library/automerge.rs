@@ -1,6 +1,7 @@
 //! Automerge. Strings are scalars and not collaborative text, as with the other libraries.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use automerge::sync::{Message, State, SyncDoc};
 use automerge::transaction::Transactable;
 use automerge::{ActorId, AutoCommit, ObjId, ObjType, ROOT, ReadDoc, Value};
 
@@ -10,12 +11,27 @@ use crate::model::{Board, Card, CardChange, Entry, Log, Playlist, PlaylistEdit};
 /// The key of the list in the root map.
 const LIST: &str = "r";
 
-pub(crate) struct Automerge(AutoCommit);
+/// More round trips than a sync needs.
+const MAX_ROUNDS: usize = 8;
+
+/// A document, and what it knows of its sync peer.
+pub(crate) struct Automerge(AutoCommit, State);
 
 impl Automerge {
     fn commit(&mut self) -> Result<Vec<u8>> {
         let change = self.0.get_last_local_change().context("nothing changed")?;
         Ok(change.raw_bytes().to_vec())
+    }
+
+    /// Delivers the next sync message, if there is one, and returns its size.
+    fn send(&mut self, to: &mut Self) -> Result<usize> {
+        let Some(message) = self.0.sync().generate_sync_message(&mut self.1) else {
+            return Ok(0);
+        };
+        let bytes = message.encode();
+        to.0.sync()
+            .receive_sync_message(&mut to.1, Message::decode(&bytes)?)?;
+        Ok(bytes.len())
     }
 
     fn child(&self, key: &str) -> Result<ObjId> {
@@ -43,15 +59,34 @@ impl Automerge {
 
 impl Replica for Automerge {
     fn new(id: u128) -> Result<Self> {
-        Ok(Self(AutoCommit::new().with_actor(actor(id))))
+        Ok(Self(AutoCommit::new().with_actor(actor(id)), State::new()))
     }
 
     fn load(file: &[u8], id: u128) -> Result<Self> {
-        Ok(Self(AutoCommit::load(file)?.with_actor(actor(id))))
+        Ok(Self(
+            AutoCommit::load(file)?.with_actor(actor(id)),
+            State::new(),
+        ))
     }
 
     fn save(&mut self) -> Result<Vec<u8>> {
         Ok(self.0.save())
+    }
+
+    fn restart(&mut self, id: u128) -> Result<()> {
+        self.0.set_actor(actor(id));
+        Ok(())
+    }
+
+    fn sync(&mut self, server: &mut Self) -> Result<Option<usize>> {
+        let mut bytes = 0;
+        for _ in 0..MAX_ROUNDS {
+            match self.send(server)? + server.send(self)? {
+                0 => return Ok(Some(bytes)),
+                sent => bytes += sent,
+            }
+        }
+        bail!("the sync does not end")
     }
 
     fn apply(&mut self, deltas: &[Vec<u8>]) -> Result<()> {

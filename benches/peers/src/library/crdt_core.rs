@@ -1,18 +1,21 @@
 //! `crdt-core`, with wall-clock timestamps, which take more space than those of a plain `update`.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use crdt_core::{
     Causal, Crdt, Delta, EwFlag, FileWrite, List, LwwMap, LwwRegister, OrMap, Payload, ReplicaId,
     Timestamp, record,
 };
+use fastrand::Rng;
 
 use super::{Document, Replica, Stored};
 use crate::model::{Board, Card, CardChange, Entry, Log, Playlist, PlaylistEdit};
 
 /// The simulated clock's start, in milliseconds since the Unix epoch.
 const START_MILLIS: u64 = 1_800_000_000_000;
-/// Simulated time between two edits.
-const MILLIS_PER_EDIT: u64 = 1234;
+/// The longest simulated pause between two edits. Regular pauses would compress too well.
+const MAX_PAUSE_MILLIS: u64 = 2500;
+/// More round trips than a sync needs.
+const MAX_ROUNDS: usize = 8;
 
 pub(crate) struct CrdtCore<T: Crdt> {
     value: Causal<T>,
@@ -20,8 +23,13 @@ pub(crate) struct CrdtCore<T: Crdt> {
 }
 
 impl<T: Crdt> CrdtCore<T> {
+    /// Advances the clock to the next edit. All devices get the same times.
+    fn tick(&mut self) {
+        self.now_millis += Rng::with_seed(self.now_millis).u64(1..MAX_PAUSE_MILLIS);
+    }
+
     fn update(&mut self, update: impl FnOnce(&mut T::Edit<'_>)) -> Result<Vec<u8>> {
-        self.now_millis += MILLIS_PER_EDIT;
+        self.tick();
         let now = Timestamp::from_millis(self.now_millis);
         Ok(self.value.update_at(now, update)?.delta.encode())
     }
@@ -46,35 +54,52 @@ impl<T: Crdt> Replica for CrdtCore<T> {
         Ok(self.value.save())
     }
 
+    fn restart(&mut self, id: u128) -> Result<()> {
+        self.value = Self::load(&self.value.save(), id)?.value;
+        Ok(())
+    }
+
+    fn sync(&mut self, server: &mut Self) -> Result<Option<usize>> {
+        let mut bytes = 0;
+        for _ in 0..MAX_ROUNDS {
+            if !self.value.needs_sync("server") {
+                return Ok(Some(bytes));
+            }
+            let request = self.value.sync_message("server");
+            server.value.receive("device", &request)?;
+            let response = server.value.sync_response("device");
+            self.value.receive("server", &response)?;
+            bytes += request.len() + response.len();
+        }
+        bail!("the sync does not end")
+    }
+
     fn apply(&mut self, deltas: &[Vec<u8>]) -> Result<()> {
         for delta in deltas {
-            self.now_millis += MILLIS_PER_EDIT;
+            self.tick();
             self.value.apply(&Delta::load(delta)?)?;
         }
         Ok(())
     }
 
-    fn store_each(&mut self, deltas: &[Vec<u8>]) -> Result<Stored> {
-        let mut file = Vec::new();
-        let mut written_bytes = 0;
+    fn store_each(&mut self, deltas: &[Vec<u8>]) -> Result<Option<Stored>> {
+        let mut stored = Stored::default();
         for delta in deltas {
             self.value.apply(&Delta::load(delta)?)?;
             let write = self.value.save_changes().context("nothing to save")?;
-            let bytes = match &write {
-                FileWrite::Append { bytes, .. } => bytes,
-                FileWrite::Replace(bytes) => {
-                    file.clear();
-                    bytes
+            match &write {
+                FileWrite::Append { bytes, .. } => {
+                    stored.file.extend(bytes);
+                    stored.appended_bytes += bytes.len();
                 }
-            };
-            file.extend(bytes);
-            written_bytes += bytes.len();
+                FileWrite::Replace(bytes) => {
+                    stored.file.clone_from(bytes);
+                    stored.rewritten_bytes += bytes.len();
+                }
+            }
             self.value.mark_saved(&write);
         }
-        Ok(Stored {
-            written_bytes,
-            file: Some(file),
-        })
+        Ok(Some(stored))
     }
 }
 

@@ -45,6 +45,10 @@ impl<const SHALLOW: bool> Replica for Loro<SHALLOW> {
         Ok(self.0.export(mode)?)
     }
 
+    fn restart(&mut self, id: u128) -> Result<()> {
+        Ok(self.0.set_peer_id(id as u64)?)
+    }
+
     fn apply(&mut self, deltas: &[Vec<u8>]) -> Result<()> {
         if deltas.len() >= MIN_BATCH {
             self.0.import_batch(deltas)?;

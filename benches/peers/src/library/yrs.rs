@@ -51,6 +51,11 @@ impl Replica for Yrs {
             .encode_state_as_update_v2(&StateVector::default()))
     }
 
+    fn restart(&mut self, id: u128) -> Result<()> {
+        *self = Self::load(&self.save()?, id)?;
+        Ok(())
+    }
+
     fn apply(&mut self, deltas: &[Vec<u8>]) -> Result<()> {
         let mut txn = self.0.transact_mut();
         for delta in deltas {
