@@ -17,9 +17,6 @@
 //! The hash of a context is the wrapping sum of those of its entries, each of which is hashed as
 //! `Context::encode` writes it. A record therefore only has to hash the entries that it changes.
 
-#[cfg(test)]
-mod tests;
-
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -236,3 +233,6 @@ impl<'a> Replay<'a> {
         Ok(self.context_hash)
     }
 }
+
+#[cfg(test)]
+mod tests;
