@@ -12,6 +12,8 @@ use crate::{Context, ReplicaId, Seqs};
 
 /// Number of guesses. All but the first go further back, in case the order was different.
 const GUESSES: usize = 4;
+/// Maximum number of ranges. Taking one back can take time for each replica id.
+const MAX_RANGES: usize = 1024;
 
 /// Ranges of events as `(origin, first, last)`, oldest first. Cloning takes O(1).
 #[derive(Clone, Default)]
@@ -28,7 +30,7 @@ impl Arrivals {
             }
         }
         // For a client that has missed more, the whole context is no larger than the changes.
-        ranges.drain(..ranges.len().saturating_sub(ours.origins()));
+        ranges.drain(..ranges.len().saturating_sub(ours.origins().min(MAX_RANGES)));
     }
 
     /// Returns the arrivals of the events that are in `context`.
