@@ -87,13 +87,17 @@ impl Limits {
             draft.collect_all();
         }
         let size = draft.size();
-        let removed = stored.entries().saturating_sub(draft.entries());
-        let growth = size.saturating_sub(stored.clone().size());
-        let may_grow = size / 2 < self.max_size || growth / MAX_GROWTH_PER_REMOVAL < removed;
-        match size <= self.max_size || is_removal(stored, draft, may_grow) {
-            true => Ok(()),
-            false => Err(self.too_large(size)),
-        }
+        let is_allowed = if size / 2 < self.max_size {
+            size <= self.max_size || is_removal(stored, draft, true)
+        } else {
+            // From here on, only tombstones and IDs may grow. A device could otherwise take turns
+            // at removing bytes and entries, and add more of the other each time.
+            let mut stored = stored.clone();
+            let removed = stored.entries().saturating_sub(draft.entries());
+            let may_grow = size.saturating_sub(stored.size()) / MAX_GROWTH_PER_REMOVAL < removed;
+            draft.entries_size() <= stored.entries_size() && is_removal(&stored, draft, may_grow)
+        };
+        is_allowed.then_some(()).ok_or(self.too_large(size))
     }
 
     fn too_large(self, len: usize) -> DocumentError {

@@ -144,3 +144,19 @@ async fn the_request_limit_follows_the_size_limit_and_the_stored_document() {
     unlimited.merge(NAME, &phone.save()).unwrap();
     with(MAX_SIZE).merge(NAME, &phone.save()).unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn taking_turns_at_removing_bytes_and_entries_does_not_escape_the_limit() {
+    let cluster = one_node(StoreConfig::default()).await;
+    let node = limited::<Notes>(&cluster.store("a"));
+    let replace = |count: u32, len: usize| {
+        node.update(NAME, |notes| {
+            notes.clear();
+            (0..count).for_each(|key| notes.insert(&key, &"x".repeat(len)));
+        })
+    };
+    replace(1, MAX_SIZE * 8 / 10).unwrap();
+    replace(1200, 0).unwrap();
+    assert_too_large(replace(1, 10 * MAX_SIZE));
+    replace(1, MAX_SIZE).unwrap();
+}
