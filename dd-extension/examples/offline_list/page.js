@@ -115,7 +115,12 @@ function adoptClosedTabs() {
     navigator.locks.request(key, { ifAvailable: true }, (lock) => {
       if (lock === null) return;
       merge(key);
-      if (save()) localStorage.removeItem(key);
+      const text = localStorage.getItem(key);
+      if (text === null) return;
+      if (save()) return localStorage.removeItem(key);
+      // The copy may be what fills the storage.
+      localStorage.removeItem(key);
+      if (!save()) localStorage.setItem(key, text);
     });
   }
 }

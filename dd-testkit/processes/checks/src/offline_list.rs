@@ -253,6 +253,11 @@ impl Lists {
         self.add(&closed, "kale")?;
         self.browser
             .wait(&closed, "window.hasAsked", &json!(true))?;
+        // Only the closed tab's copy can make room for the next edit.
+        self.has(&tab, "kale")?;
+        self.browser.run(&tab, FILL_STORAGE)?;
+        self.add(&tab, "leek")?;
+        self.says(&tab, "Not saved")?;
         self.browser.close(closed)?;
         self.browser.wait(&tab, &copies, &json!(1))?;
 
