@@ -1,7 +1,8 @@
-//! Adds up the successive changes of one store, so that they can be applied together.
+//! Applies the successive changes of one store, and adds up those at crowded paths.
 //!
 //! Applying an event reads all events at its path. One [pass](crate::crowded) for all new events
-//! makes that cost independent of the number of changes.
+//! makes that cost independent of the number of changes. At other paths, keeping the events would
+//! take longer than applying them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -9,17 +10,47 @@ use alloc::vec::Vec;
 use dd_crdt_causality::Context;
 use dd_crdt_encoding::Path;
 
+use crate::crowded::FEW_EVENTS;
 use crate::delta::unit::Unit;
+use crate::observer::ChangeObserver;
+use crate::store::DotStore;
 use crate::tombstone::Tombstone;
 use crate::value::{Entry, Value};
+
+/// Size in bytes of the tombstones at and above a path from which it counts as crowded. One overwrite
+/// has this many once dozens of replicas have written there.
+const LARGE_TOMBSTONES: usize = 128;
 
 /// The events of several units without atomic groups, by path and then in their order of arrival.
 #[derive(Debug, Default)]
 pub struct UnitSum(BTreeMap<Path, (Vec<Tombstone>, Vec<Entry>)>);
 
 impl UnitSum {
-    /// Adds the next `unit`, apart from the events in `known`.
-    pub fn add(&mut self, unit: Unit, known: &Context) {
+    /// Applies the next `unit` to `store`. If it has a crowded path, adds it to the sum instead,
+    /// apart from the events in `known`.
+    pub fn apply_or_add(
+        &mut self,
+        unit: Unit,
+        known: &Context,
+        store: &mut DotStore,
+        observer: &mut dyn ChangeObserver,
+    ) {
+        let removed = unit.removals().map(|(path, _)| path);
+        let is_crowded = unit
+            .adds
+            .iter()
+            .map(|(path, _)| path)
+            .chain(removed)
+            .any(|path| {
+                // Counting reads the events too, so only do that once for a crowded path.
+                self.0.contains_key(path) || {
+                    let (events, tombstone_bytes) = store.events_on(path);
+                    events > FEW_EVENTS || tombstone_bytes > LARGE_TOMBSTONES
+                }
+            });
+        if !is_crowded {
+            return store.apply(&unit, observer);
+        }
         for (path, new) in unit.tombstones {
             if !known.contains(new.dot) {
                 let (earlier, _) = self.0.entry(path).or_default();

@@ -269,12 +269,12 @@ pub(crate) fn load(
         let record = frames
             .next()
             .and_then(|envelope| envelope.map(|it| Kind::Record.open(shape, it)).transpose());
-        let count = |unit: &_| {
-            cost = cost.with_changes(unit, &value.store);
+        let count = |unit: &_, store: &_| {
+            cost = cost.with_changes(unit, store);
             guard.check_unit(unit)
         };
         match record {
-            Ok(Some(record)) => replay.add(record, offset, count)?,
+            Ok(Some(record)) => replay.add(&mut value, record, offset, count)?,
             Ok(None) => break offset,
             Err(LoadError::Checksum) => {
                 let offset = offset as u64;

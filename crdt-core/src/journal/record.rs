@@ -106,8 +106,10 @@ fn decode_unit(
     Ok(unit)
 }
 
-/// Collects the records of a file, and then applies them to its saved value.
+/// Applies the records of a file to its saved value. Those at crowded paths wait until the end.
 pub(super) struct Replay<'a> {
+    /// The context of the saved value.
+    saved: Context,
     /// The file's context so far. Nothing keeps a clone of it, or each record would copy it.
     context: Context,
     context_hash: ContextHash,
@@ -148,6 +150,7 @@ impl State<'_> {
 impl<'a> Replay<'a> {
     pub(super) fn new(store: &DotStore) -> Self {
         Self {
+            saved: store.context().clone(),
             context: store.context().clone(),
             context_hash: ContextHash::of(store.context()),
             entries: Vec::new(),
@@ -161,9 +164,10 @@ impl<'a> Replay<'a> {
     /// Adds the record in `r`, which is at `offset` in its file, and shows its events to `visit`.
     pub(super) fn add(
         &mut self,
+        value: &mut Untyped,
         mut r: Reader<'a>,
         offset: usize,
-        visit: impl FnOnce(&Unit) -> Result<(), DecodeError>,
+        visit: impl FnOnce(&Unit, &DotStore) -> Result<(), DecodeError>,
     ) -> Result<(), LoadError> {
         if r.array()? != self.context_hash.0.to_le_bytes() {
             let offset = offset as u64;
@@ -191,8 +195,9 @@ impl<'a> Replay<'a> {
         }
 
         self.context_hash = self.context_hash.with(base, &entries);
-        visit(&unit)?;
-        self.events.add(unit, base);
+        visit(&unit, &value.store)?;
+        self.events
+            .apply_or_add(unit, base, &mut value.store, &mut value.digest);
         self.context.union(&entries);
         self.entries.push(entries);
         let records = self.entries.len();
@@ -216,7 +221,7 @@ impl<'a> Replay<'a> {
         value: &mut Untyped,
         peers: &mut Peers,
     ) -> Result<ContextHash, DecodeError> {
-        let mut saved = (value.store.context().clone(), 0);
+        let mut saved = (self.saved, 0);
         value.store.apply(&self.events.finish(), &mut value.digest);
         value.store.merge_context(&self.context, &self.floor);
         if !self.floor.is_empty() {

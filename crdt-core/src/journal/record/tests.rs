@@ -26,13 +26,14 @@ fn compare<T: Crdt>(file: &[u8]) -> usize {
     let saved = frames.next().unwrap().unwrap();
     let (mut value, peers) = Causal::<T>::load(saved, READER).unwrap().into_parts();
     let (mut replay, mut records) = (Replay::new(&value.store), 0);
+    let mut ignored = value.clone();
     while let Some(envelope) = frames.next().unwrap() {
         let record = Kind::Record.open(&Shape::of::<T>(), envelope).unwrap();
-        let apply = |unit: &_| {
+        let apply = |unit: &_, _: &_| {
             value.store.apply(unit, &mut ());
             Ok(())
         };
-        replay.add(record, 0, apply).unwrap();
+        replay.add(&mut ignored, record, 0, apply).unwrap();
         value.store.merge_context(&replay.context, &replay.floor);
         records += 1;
     }
