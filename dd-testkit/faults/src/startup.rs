@@ -93,7 +93,7 @@ impl World {
     }
 
     /// Returns an excuse if `node` only reaches nodes that started empty, and they are a majority
-    /// by number or have restarted while loading. `docs/limits.md` describes both cases.
+    /// by number or have restarted while loading. `docs/failures.md` describes both cases.
     fn lack_of_source(&self, node: usize, context: &Context) -> Option<Excuse> {
         let running = self.running_nodes();
         let members = self.size + running.iter().filter(|it| **it >= self.size).count();

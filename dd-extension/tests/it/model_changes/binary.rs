@@ -78,7 +78,7 @@ pub(super) fn rows() -> Vec<Row> {
     );
     vec![
         Row {
-            change: "Add a field to a [binary payload](#binary-payloads)",
+            change: "Add a field to a [binary payload](stored-data.md#binary-payloads)",
             careless: Some(with_mail),
             steps: vec![plain, BOTH_FORMS.only_reading_extras(), BOTH_FORMS],
         },

@@ -1,4 +1,4 @@
-//! The table and the recipes of `docs/payloads.md`.
+//! The table and the recipes of `docs/payloads.md` and `docs/stored-data.md`.
 
 mod binary;
 mod json;
@@ -13,6 +13,7 @@ use dd_extension::{Error, Store};
 use crate::node::Node;
 
 const GUIDE: &str = include_str!("../../../docs/payloads.md");
+const RECIPES: &str = include_str!("../../../docs/stored-data.md");
 
 type Call<R> = fn(&Store, u32) -> Result<R, Error>;
 
@@ -102,7 +103,7 @@ fn the_guide_prints_the_recipes_that_are_tested() {
         ("fn quantities(", include_str!("keys.rs")),
         ("fn backfill(", include_str!("prefix.rs")),
     ] {
-        let guide = GUIDE.replace('\r', "");
+        let guide = [GUIDE, RECIPES].concat().replace('\r', "");
         let block = guide.split("```").find(|block| block.contains(function));
         let (_imports, recipe) = block.expect(function).split_once("\n\n").unwrap();
         assert!(tested.replace('\r', "").contains(recipe), "{function}");

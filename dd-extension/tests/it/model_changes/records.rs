@@ -46,7 +46,7 @@ pub(super) fn rows() -> Vec<Row> {
     };
     vec![
         Row {
-            change: "Add a field to a [`record!`](#adding-and-removing-fields-with-record)",
+            change: "Add a field to a [`record!`](stored-data.md#adding-and-removing-fields-with-record)",
             careless: None,
             steps: vec![plain, extended],
         },

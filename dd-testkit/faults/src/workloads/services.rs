@@ -28,7 +28,7 @@ const STATIC_UNLISTING_TIME: Duration = Duration::from_secs(16);
 /// Extra time that a deletion takes if a member has objected to it, and then waits for its turn. A
 /// member that has rejoined can suspect the owner seconds after the others do.
 const OBJECTION_TIME: Duration = Duration::from_secs(1);
-/// The longest gap that `docs/expiry.md` allows after a partition that has [leaked](crate::leaks).
+/// The longest gap that `docs/failures.md` allows after a partition that has [leaked](crate::leaks).
 const MAX_GAP: Duration = Duration::from_secs(2);
 
 pub(super) const LOST: &str = "a connected node's service disappeared";

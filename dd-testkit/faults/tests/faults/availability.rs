@@ -80,7 +80,7 @@ fn an_empty_node_is_not_ready_until_it_has_loaded() {
     });
 }
 
-/// `docs/limits.md` describes this case.
+/// `docs/failures.md` describes this case.
 #[test]
 fn a_cut_off_majority_of_empty_nodes_starts_with_part_of_the_data() {
     const KEYS: u64 = 1000;

@@ -106,7 +106,7 @@ impl Nemesis {
     }
 
     /// Returns true if new nodes have joined. No member may lose its data in the same storm, because
-    /// it could bootstrap a second cluster with them, as `docs/limits.md` warns.
+    /// it could bootstrap a second cluster with them, as `docs/failures.md` warns.
     pub(super) fn has_spares(&self) -> bool {
         let world = &self.world;
         (world.size..world.machines.len()).any(|spare| world.process(spare).is_some())
