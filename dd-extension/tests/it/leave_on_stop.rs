@@ -161,10 +161,10 @@ async fn all_pods_stop_quickly_in_turn_and_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cut_off_pod_finds_the_network_that_returns_just_in_time() {
-    // With this backoff, the regular dials come too late.
+    // With this backoff, the regular dials come too late, unless one happens to be under way.
     let slow_dials =
         |_: &str, config: ClusterConfig| config.transport(|it| it.backoff_max = 600 * SECOND);
-    for outage in [0, 15, 40, 300] {
+    for outage in [0, 15, 300, 450, 600] {
         let (hub, nodes) = linked(slow_dials).await;
         hub.set_cut_off("a@host", true);
         sleep(outage * SECOND).await;
