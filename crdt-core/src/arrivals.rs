@@ -43,7 +43,7 @@ impl Arrivals {
     }
 
     /// Guesses what `ours` was when it had `len` events.
-    pub(super) fn earlier(&self, ours: &Context, len: u64) -> impl Iterator<Item = Context> {
+    pub(crate) fn earlier(&self, ours: &Context, len: u64) -> impl Iterator<Item = Context> {
         let (mut context, mut excess) = (ours.clone(), ours.len().saturating_sub(len));
         let take_back = move |&(origin, first, last): &(ReplicaId, u64, u64)| {
             let kept = match excess {
