@@ -247,7 +247,8 @@ async fn several_stores_share_each_metric() {
 
 #[tokio::test]
 async fn every_problem_kind_is_documented() {
-    let page = include_str!("../../../../docs/metrics.md");
+    let severities = include_str!("../../../../docs/metrics.md");
+    let remedies = include_str!("../../../../docs/troubleshooting.md");
     let metrics = Served::start().await.metrics().await;
     let kinds: Vec<&str> = metrics
         .lines()
@@ -255,6 +256,8 @@ async fn every_problem_kind_is_documented() {
         .collect();
     assert!(kinds.contains(&"too_many_nodes"), "{metrics}");
     for kind in kinds {
-        assert!(page.contains(&format!("`{kind}`")), "{kind}");
+        let name = format!("`{kind}`");
+        assert!(severities.contains(&name), "metrics.md lacks {name}");
+        assert!(remedies.contains(&name), "troubleshooting.md lacks {name}");
     }
 }
