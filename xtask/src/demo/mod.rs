@@ -1,6 +1,7 @@
 //! `cargo xtask demo`: takes three node processes through a network partition and a crash, and
 //! verifies every claim that it prints.
 
+mod explain;
 mod failover;
 mod implied;
 mod script;
@@ -17,6 +18,7 @@ use dd_lines::read_text;
 use dd_lines::words::as_word;
 
 use dd_processes::cluster::{Cluster, NODES, POLL_INTERVAL, Settings, clipped};
+use explain::Merged;
 use implied::ExpectedState;
 use script::Step;
 
@@ -45,7 +47,11 @@ impl Demo {
             None => script::parse(DEFAULT)?,
         };
         let mut world = World::start()?;
-        world.run(&steps)?;
+        let explained: &[Merged] = match self.ops {
+            Some(_) => &[],
+            None => &explain::AFTER_HEALING,
+        };
+        world.run(&steps, explained)?;
         let program = world.cluster.settings.program.clone();
         world.finish()?;
         if self.ops.is_none() {
@@ -88,13 +94,13 @@ impl World {
         })
     }
 
-    fn run(&mut self, steps: &[(usize, Step)]) -> Result<()> {
+    fn run(&mut self, steps: &[(usize, Step)], explained: &[Merged]) -> Result<()> {
         println!("\nRunning {} steps.", steps.len());
         for (number, step) in steps {
             let done = match step {
                 Step::Line(at, line) => self.line(*at, line),
                 Step::Cut(at) => self.cut(*at),
-                Step::Heal(at) => self.heal(*at),
+                Step::Heal(at) => self.heal(*at).and_then(|()| self.explain(explained)),
                 Step::Kill(at) => self.kill(*at),
                 Step::Restart(at) => self.restart(*at),
             };
@@ -142,6 +148,21 @@ impl World {
             healed.elapsed().as_secs_f64()
         ));
         self.show("after healing")
+    }
+
+    /// Checks that every node has the `merged` values, and says why.
+    fn explain(&mut self, merged: &[Merged]) -> Result<()> {
+        for Merged { key, reply, reason } in merged {
+            for (at, name) in NODES.iter().enumerate() {
+                let actual = self.cluster.node(at)?.ask(&format!("get {key}"))?;
+                ensure!(
+                    actual == *reply,
+                    "node {name}: {key} is {actual}\nexpected {reply}"
+                );
+            }
+            claim(reason);
+        }
+        Ok(())
     }
 
     fn kill(&mut self, at: usize) -> Result<()> {
@@ -282,7 +303,8 @@ impl World {
             for (at, (value, nodes)) in values.enumerate() {
                 let key = if at == 0 { key.as_str() } else { "" };
                 let nodes = nodes.join(", ");
-                println!("    {key:<12} {nodes:<8} {}", truncated(value));
+                let value = truncated(&explain::reworded(value));
+                println!("    {key:<12} {nodes:<8} {value}");
             }
         }
         Ok(())
