@@ -27,6 +27,8 @@ record! {
 }
 
 const NODES: [&str; 3] = ["a", "b", "c"];
+/// The node whose cache is so small that it often has to load the document.
+const SMALL_CACHE: usize = 2;
 /// The last device is mostly offline.
 const DEVICES: usize = 4;
 /// Only the last viewer makes edits.
@@ -137,9 +139,12 @@ impl Life {
         ReplicaId::new(self.rng.next_u64(), 1)
     }
 
-    /// The last node's cache is so small that it often has to load the document.
     fn open(&self, at: usize) -> Documents<Board> {
-        let cache_size = if at == 2 { 30_000 } else { CACHE_SIZE };
+        let cache_size = if at == SMALL_CACHE {
+            30_000
+        } else {
+            CACHE_SIZE
+        };
         Documents::new(&self.cluster.store(NODES[at]), PREFIX, cache_size)
     }
 
@@ -201,7 +206,7 @@ impl Life {
     }
 
     fn request(&mut self, device: usize, node: usize) {
-        let store = self.cluster.store(NODES[node]);
+        let (store, has_small_cache) = (self.cluster.store(NODES[node]), node == SMALL_CACHE);
         let board = &mut self.devices[device].board;
         // The document takes a few kilobytes, so a limit applies to about every tenth request.
         let node = &self.nodes[node]
@@ -211,7 +216,14 @@ impl Life {
         let before = raw::all(&store);
         let response = match node.sync(NAME, &name, &message) {
             Err(DocumentError::TooLarge { .. }) => {
-                let response = node.sync_read_only(NAME, &name, &message).unwrap();
+                let mut response = node.sync_read_only(NAME, &name, &message).unwrap();
+                // An eviction between the two calls makes the node ask for the device's context.
+                if !response.has_ignored_edits && has_small_cache {
+                    board.receive("server", &response.message).unwrap();
+                    assert!(board.needs_sync("server"));
+                    let message = board.sync_message("server");
+                    response = node.sync_read_only(NAME, &name, &message).unwrap();
+                }
                 assert!(response.has_ignored_edits && raw::all(&store) == before);
                 *self.counts.entry("refusals").or_default() += 1;
                 response.message
