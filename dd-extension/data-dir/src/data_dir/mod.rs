@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use dd_gossip::{Member, MemberState};
 use parking_lot::Mutex;
@@ -46,8 +46,6 @@ pub struct DataDir {
     notes: Mutex<SavedNotes>,
     /// The number in the [`incomplete`] file.
     incomplete_minutes: Mutex<u64>,
-    /// Whether the [stamp](crate::withhold_vote_of_copy) showed a copy when the store files were last opened.
-    pub was_copied: AtomicBool,
     /// Cloned into `DataDirFiles` to detect whether a store is using the files.
     in_use: Arc<()>,
     history_start: Arc<HistoryStart>,
@@ -68,7 +66,6 @@ impl DataDir {
             written: Mutex::default(),
             notes: Mutex::default(),
             incomplete_minutes: Mutex::default(),
-            was_copied: AtomicBool::new(false),
             in_use: Arc::default(),
             history_start: Arc::default(),
         })
