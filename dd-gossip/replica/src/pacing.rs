@@ -77,7 +77,7 @@ impl Replica {
     /// Replaces the default limits, also after a reset. This has no stable API.
     #[doc(hidden)]
     pub fn set_backlog_limits(&mut self, limits: BacklogLimits) {
-        self.core.backlog_limits = limits;
+        self.core.settings.backlog_limits = limits;
     }
 
     /// Returns the number of events that this incarnation has created.

@@ -19,14 +19,14 @@ impl Core {
     pub(crate) fn modes(&self) -> Option<Modes> {
         let modes = Modes {
             acknowledges_from_disk: self.disk.acknowledges(),
-            elects_primary: self.peers.elects_primary == Some(true),
+            elects_primary: self.settings.elects_primary == Some(true),
         };
-        (modes.acknowledges_from_disk || self.peers.elects_primary.is_some()).then_some(modes)
+        (modes.acknowledges_from_disk || self.settings.elects_primary.is_some()).then_some(modes)
     }
 
     /// Implements [`Replica::announce_elections`](crate::Replica::announce_elections).
     pub(crate) fn announce_elections(&mut self, elects_primary: bool) {
-        self.peers.elects_primary = Some(elects_primary);
+        self.settings.elects_primary = Some(elects_primary);
         self.peers.queue_for_all(&ControlFrame::Features);
     }
 

@@ -80,7 +80,8 @@ impl Quorum {
         self.record_departures(others);
 
         // Static lists have no generations. They may differ for good, so they are not compared.
-        let is_static = core.has_fixed_members || members.iter().all(|it| it.generation == 0);
+        let is_static =
+            core.settings.has_fixed_members || members.iter().all(|it| it.generation == 0);
         let names = core.peers.other_members().chain([&core.config.node]);
         let hash = names.fold(0, |sum: u64, node| sum.wrapping_add(mix(node.hashed())));
         let hash = (!is_static).then_some(hash);
