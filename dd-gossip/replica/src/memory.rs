@@ -11,7 +11,6 @@ use crdt_core::{Name, OrSet, ReplicaId, Timestamp, holds};
 use dd_gossip_keyspace::key_names::OUT_OF_MEMORY;
 use dd_gossip_keyspace::{Database, UseCounts};
 use dd_gossip_types::{NodeId, Time};
-use dd_membership::MemberState;
 
 use crate::Replica;
 use crate::core::update_error::UpdateError;
@@ -102,9 +101,8 @@ impl Replica {
         let reported = self.view::<Processes>(OUT_OF_MEMORY);
         let is_any = !reported.is_empty();
         let peers = self.core.peers.values();
-        let peers = peers.filter(|peer| {
-            peer.state != Some(MemberState::Down) || !holds!("down-member-is-not-full")
-        });
+        let peers =
+            peers.filter(|peer| !peer.is_declared_down() || !holds!("down-member-is-not-full"));
         let peers = peers.filter_map(|peer| Some((&peer.node, peer.process.as_ref()?.replica)));
         let all = once((&self.core.config.node, self.core.config.replica)).chain(peers);
         let out = all.take_while(move |_| is_any);

@@ -153,7 +153,7 @@ fn is_final_without_seal(
         .chain([config.replica])
         .any(|running| running.node() == origin.node() && running < origin);
     has_lower_successor
-        && !peers.any_member_absent()
+        && !peers.any_unconnected_member()
         && processes().all(|process| {
             process.reported.get(origin) == here.get(origin) && process.reported.is_subset(here)
         })

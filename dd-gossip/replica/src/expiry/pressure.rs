@@ -2,9 +2,9 @@
 //!
 //! Tombstones, atomic groups and expired keys normally wait for a member that is down. Under
 //! pressure, they only wait for the connected members, and the absent one catches up by
-//! reconciliation. A member that is [unresponsive](Peer::is_unresponsive) counts as absent, because
-//! memory can run out before its connection times out. Deleting an expired *value* can lose a key
-//! that an absent member has extended, so it is the last resort, and needs
+//! reconciliation. A member that is [unresponsive](Peer::has_missed_probe_in_silence) counts as
+//! absent, because memory can run out before its connection times out. Deleting an expired *value*
+//! can lose a key that an absent member has extended, so it is the last resort, and needs
 //! [further conditions](ExpiredValuesKept).
 //!
 //! Pressure is local. The replica that is short of memory deletes by itself, on a faster schedule
@@ -120,7 +120,7 @@ impl Expiry {
         let is_stuck = core
             .peers
             .values()
-            .any(|it| it.is_absent() || it.is_suspected())
+            .any(|it| it.is_unconnected_member() || it.has_missed_probe())
             || !self.cluster_clock.allows_deletion(&core.peers);
         let is_overdue = self.delete_barrier.is_overdue();
         self.reason_to_keep_expired_values(core, self.delete_barrier.support())

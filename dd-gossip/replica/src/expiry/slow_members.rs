@@ -39,7 +39,7 @@ impl SlowMembers {
     /// Starts timing the request `number`, for each connected member that owes nothing.
     pub(super) fn record_request(&mut self, core: &Core, now: Time, number: u64) {
         let present = core.peers.values();
-        for peer in present.filter(|peer| peer.must_answer() && !peer.is_absent()) {
+        for peer in present.filter(|peer| peer.must_answer() && !peer.is_unconnected_member()) {
             let awaited = self.0.entry(peer.node.clone()).or_default();
             awaited.request.get_or_insert((now, number));
         }

@@ -117,7 +117,7 @@ impl Sealing {
     fn is_connected_to_leaver(&self, peers: &Peers) -> bool {
         // Don't use the peer's own state, which is lost if the node reconnects after it has left.
         let mut left = peers.values().filter(|peer| self.left.contains(&peer.node));
-        left.any(|peer| peer.process.is_some() && !peer.is_reader())
+        left.any(|peer| peer.has_said_hello() && !peer.is_reader())
     }
 
     /// Queues a seal request for every connected peer, including non-members but not read replicas.
@@ -199,7 +199,8 @@ impl Maintenance {
             .all(|node| core.config.node < *node);
         // An absent member may have seen more events. Sealing (finalizing) dead incarnations
         // without that member would force it to reset.
-        if !is_coordinator || core.peers.any_member_absent() && holds!("absent-member-blocks-seal")
+        if !is_coordinator
+            || core.peers.any_unconnected_member() && holds!("absent-member-blocks-seal")
         {
             return;
         }
