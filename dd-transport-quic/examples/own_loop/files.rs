@@ -18,13 +18,13 @@ impl Files {
     fn writable(&self, file: &str) -> io::Result<File> {
         File::options().write(true).open(self.0.join(file))
     }
+}
 
-    /// Makes the names of the files durable. Only Unix can open a directory for that.
-    fn sync_directory(&self) -> io::Result<()> {
-        match cfg!(unix) {
-            true => File::open(&self.0)?.sync_all(),
-            false => Ok(()),
-        }
+/// Makes the names of the files durable. Only Unix can open a directory for that.
+pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
+    match cfg!(unix) {
+        true => File::open(directory)?.sync_all(),
+        false => Ok(()),
     }
 }
 
@@ -58,7 +58,7 @@ impl Storage for Files {
 
     fn sync(&mut self, file: &str) -> io::Result<()> {
         self.writable(file)?.sync_all()?;
-        self.sync_directory()
+        sync_directory(&self.0)
     }
 
     fn truncate(&mut self, file: &str, length: u64) -> io::Result<()> {
@@ -70,7 +70,7 @@ impl Storage for Files {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         fs::rename(self.0.join(file), self.0.join(to))?;
-        self.sync_directory()
+        sync_directory(&self.0)
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {

@@ -1,10 +1,11 @@
 //! A cluster from `dd-gossip` and `dd-transport-quic` alone, driven by its own event loop.
 //!
-//! `node.rs` has the loop, and `files.rs` the data directory. Here, three nodes confirm a write,
-//! let a key expire, and restart from their disks. Run it with
+//! `node.rs` has the loop, and `files.rs` and `members.rs` the data directory. Here, three nodes
+//! confirm a write, let a key expire, and restart from their disks. Run it with
 //! `cargo run -p dd-transport-quic --example own_loop`.
 
 mod files;
+mod members;
 mod node;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,14 +12,14 @@ use bytes::Bytes;
 use crdt_core::Crdt;
 use dd_gossip::disk::DiskLog;
 use dd_gossip::{
-    Config, Event, Membership, NodeId, Replica, SendError, Swim, SwimTiming, Time, Transport,
-    TransportEvent, UpdateError, membership_frame, membership_message,
+    Config, Event, Membership, NodeId, Replica, SendError, StartOptions, Swim, SwimTiming, Time,
+    Transport, TransportEvent, UpdateError, membership_frame, membership_message,
 };
 use dd_transport_quic::QuicTransport;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::Result;
 use crate::files::Files;
+use crate::{Result, members};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of frames that wait for a peer's send queue. Beyond it, we disconnect the peer.
@@ -31,6 +31,7 @@ pub(crate) struct Node {
     membership: Swim,
     transport: QuicTransport,
     log: DiskLog<Files>,
+    directory: PathBuf,
     started: Instant,
     timer: Pin<Box<Sleep>>,
     commit_at: Time,
@@ -56,7 +57,14 @@ impl Node {
         }
         let timing = SwimTiming::default();
         let membership = Swim::new(node.clone(), address, wall(), false, timing, random());
-        let membership = membership.of_nodes(nodes);
+        let mut membership = membership.of_nodes(nodes);
+        let saved = members::load(directory)?;
+        let saved_members = || saved.iter().filter(|member| member.state.is_member());
+        // A node that has left or was removed joins as a new member.
+        let resumes = saved_members().any(|member| member.node == node);
+        if resumes {
+            membership = membership.resume(&saved);
+        }
 
         let mut opened = DiskLog::open(Files::open(directory)?, &cluster, &node, random())?;
         for notice in &opened.notices {
@@ -65,21 +73,24 @@ impl Node {
         // The incarnation and the nonce must differ on every start.
         let incarnation = node.incarnation(wall(), random() as u16);
         let config = Config::new(cluster, node, incarnation, random());
-        let mut replica = Replica::start(config, &membership, opened.restored, Time::ZERO);
-        replica.attach_log(Time::ZERO, &mut opened.log);
+        let mut options = StartOptions::with_disk(&mut opened.log, opened.restored);
+        options.saved_members = Some(&saved);
+        options.started_alone = resumes && saved_members().count() == 1;
+        let mut replica = Replica::start_with(config, &membership, options, Time::ZERO);
         replica.set_wall(Time::ZERO, wall());
         let mut node = Self {
             replica,
             membership,
             transport,
             log: opened.log,
+            directory: directory.to_owned(),
             started: Instant::now(),
             timer: Box::pin(sleep(Duration::ZERO)),
             commit_at: Time::ZERO,
             version: None,
             peers: BTreeMap::new(),
         };
-        node.update_members(Time::ZERO);
+        node.update_members(Time::ZERO)?;
         Ok(node)
     }
 
@@ -144,7 +155,7 @@ impl Node {
         if self.membership.poll_timeout().is_some_and(|at| at <= now) {
             self.membership.handle_timeout(now);
         }
-        self.update_members(now);
+        self.update_members(now)?;
         if self.commit_at <= now {
             self.commit(now)?;
         }
@@ -159,7 +170,7 @@ impl Node {
     }
 
     /// Step 2: members.
-    fn update_members(&mut self, now: Time) {
+    fn update_members(&mut self, now: Time) -> Result<()> {
         let report = self.replica.report_for_membership();
         self.membership.handle_store_report(now, report);
         self.membership.set_current(self.replica.is_current());
@@ -168,9 +179,13 @@ impl Node {
         }
         let version = Some((self.membership.version(), self.membership.has_joined()));
         if std::mem::replace(&mut self.version, version) == version {
-            return;
+            return Ok(());
         }
-        for member in self.replica.handle_membership(now, &self.membership) {
+        let members = self.replica.handle_membership(now, &self.membership);
+        if self.membership.has_joined() {
+            members::save(&self.directory, &members)?;
+        }
+        for member in members {
             if !member.state.is_member() {
                 self.transport.forget(&member.node);
             } else if member.node != *self.replica.node()
@@ -179,6 +194,7 @@ impl Node {
                 eprintln!("failed to dial {}: {error}", member.node);
             }
         }
+        Ok(())
     }
 
     /// Step 3: disk. This blocks, so a busy node would commit on another thread.

@@ -95,6 +95,17 @@ async fn all_nodes_restart_from_their_disks_after_a_crash() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_restarted_node_knows_its_members_before_it_meets_them() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    for node in start_ready(directory.path()).await? {
+        node.stop().await?;
+    }
+    let nodes = start_all(directory.path())?;
+    assert!(nodes.iter().all(|node| node.replica.nodes() == 3));
+    Ok(())
+}
+
+#[tokio::test]
 async fn nodes_on_a_link_find_each_other_through_one_seed() -> Result<()> {
     let (directory, hub) = (tempfile::tempdir()?, Hub::new(HubFaults::default()));
     let mut nodes = Vec::new();
