@@ -48,6 +48,8 @@ pub(super) struct Machine {
     pub(super) ran: Option<(Time, Time)>,
     pub(super) files: FaultyDisk,
     pub(super) members: Vec<Member>,
+    /// How long the node has waited for missing members, as saved in its data directory.
+    pub(super) incomplete_for: Duration,
 }
 
 /// Describes a process pause.
@@ -73,6 +75,8 @@ pub(super) struct Process {
     /// The last membership version that was handled, and whether the node had joined.
     version: Option<(u64, bool)>,
     has_store: bool,
+    /// Whether the node began as the only member of its cluster, until its first store starts.
+    pub(super) started_alone: bool,
 }
 
 /// The role in which a process starts.
@@ -103,6 +107,7 @@ impl Machine {
             ran: None,
             files: FaultyDisk::new(),
             members: Vec::new(),
+            incomplete_for: Duration::ZERO,
         }
     }
 
@@ -119,6 +124,7 @@ impl Machine {
         self.inbox.clear();
         if is_wiped {
             (self.files, self.members) = (FaultyDisk::new(), Vec::new());
+            self.incomplete_for = Duration::ZERO;
             self.keeps_start = false;
         }
     }
@@ -190,7 +196,10 @@ impl World {
             }
             Box::new(swim)
         };
+        let members = membership.members();
+        let members = members.iter().filter(|member| member.state.is_member());
         machine.process = Some(Process {
+            started_alone: membership.has_joined() && members.count() == 1,
             began: self.now,
             uncounted: Duration::ZERO,
             last_tick: Time::ZERO,

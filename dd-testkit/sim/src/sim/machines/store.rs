@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dd_gossip::{
-    ClusterId, Config, Damage, DiskLog, Event, Member, NodeId, Replica, Supply, Time, UpdateError,
+    ClusterId, Config, Damage, DiskLog, Event, Member, NodeId, Replica, StartOptions, Supply, Time,
+    UpdateError,
 };
 use dd_testkit::FaultyDisk;
 
@@ -34,7 +35,7 @@ impl Store {
 }
 
 impl World {
-    /// Starts the store of node `at` through [`Replica::start`], as `DistributedData::start` does.
+    /// Starts the store of node `at` with [`Replica::start_with`], like `DistributedData::start`.
     pub(super) fn start_store(&mut self, at: usize) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
         let setting = self.setting;
@@ -65,14 +66,15 @@ impl World {
                 nonce,
             )
         };
-        let mut replica = Replica::start(config, &*process.membership, opened.restored, time);
-        replica.advertise_app_feature();
-        replica.set_backlog_limits(crate::sim::backlogs::limits(nonce));
-        if nonce.is_multiple_of(4) {
-            replica.disable_event_logs();
-        }
         let mut log = opened.log;
-        replica.attach_log(time, &mut log);
+        let mut options = StartOptions::with_disk(&mut log, opened.restored);
+        options.saved_members = Some(if is_reader { &[] } else { &machine.members });
+        options.started_alone = std::mem::take(&mut process.started_alone);
+        options.incomplete_for = machine.incomplete_for;
+        options.advertises_app_feature = true;
+        options.lacks_event_logs = nonce.is_multiple_of(4);
+        let mut replica = Replica::start_with(config, &*process.membership, options, time);
+        replica.set_backlog_limits(crate::sim::backlogs::limits(nonce));
         replica.handle_membership(time, &*process.membership);
         self.tally.early_starts += u64::from(!process.membership.has_joined());
         for other in process.wires.keys() {
@@ -203,6 +205,7 @@ impl World {
                 .iter()
                 .map(Member::kept)
                 .collect();
+            machine.incomplete_for = store.replica.incomplete_for(time).unwrap_or_default();
         }
         let written = store.log.commit(&snapshot);
         let written = written.map_err(|error| format!("the disk of {}: {error}", machine.name))?;
