@@ -112,3 +112,36 @@ async fn polls_end_with_a_lagging_node_and_after_a_restore() {
         }
     }
 }
+
+/// A request can refer to a context that only the cached copy of the document remembers.
+#[tokio::test(start_paused = true)]
+async fn after_an_eviction_a_refused_edit_is_reported_one_request_later() {
+    for is_evicted in [false, true] {
+        let cluster = one_node(StoreConfig::default()).await;
+        let open = || open::<Notes>(&cluster.store("a")).with_max_size(100_000);
+        let (mut node, mut phone) = (open(), device(1));
+        for key in 0..IDS {
+            let mut other = device(u64::from(key) + 2);
+            write(&mut other, key % 10, "note");
+            node.merge(NAME, &other.save()).unwrap();
+            phone.merge(&other).unwrap();
+        }
+        sync(&mut phone, &node).unwrap();
+        // Now the node can't guess the phone's context from its own, or from the order of arrival.
+        put(&node, 1, "news");
+        node.compact(NAME).unwrap();
+        write(&mut phone, 0, &"x".repeat(150_000));
+        let (name, mut message) = (phone.replica().to_string(), phone.sync_message("server"));
+        let refused = node.sync(NAME, &name, &message);
+        assert!(matches!(refused, Err(DocumentError::TooLarge { .. })));
+        if is_evicted {
+            node = open();
+            let response = node.sync_read_only(NAME, &name, &message).unwrap();
+            phone.receive("server", &response.message).unwrap();
+            assert!(!response.has_ignored_edits && phone.needs_sync("server"));
+            message = phone.sync_message("server");
+        }
+        let response = node.sync_read_only(NAME, &name, &message).unwrap();
+        assert!(response.has_ignored_edits);
+    }
+}
