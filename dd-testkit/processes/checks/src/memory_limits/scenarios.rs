@@ -10,7 +10,7 @@ use super::merges::Storage::{Disk, Memory};
 use super::merges::{self, large_values};
 use super::sick_member::Churn::{Deleting, Expiring};
 use super::sick_member::{
-    Fault, full_cache_loads, full_cache_outruns_link, full_store_loads, member_list_hangs,
+    Besides, Fault, full_cache_loads, full_cache_outruns_link, full_store_loads, member_list_hangs,
     others_write, paused_during_commit, returns_to_full_cache, returns_to_overwrites,
     sessions_survive, shaped_link,
 };
@@ -32,8 +32,9 @@ pub(super) const SHARED: &[Scenario] = &[
     ("sick-dead-deletes", |run| others_write(run, Fault::Dead, Deleting)),
     ("sick-paused-ttl", |run| others_write(run, Fault::Paused, Expiring)),
     ("sick-paused-deletes", |run| others_write(run, Fault::Paused, Deleting)),
-    ("sick-paused-overwrites", |run| returns_to_overwrites(run, false)),
-    ("sick-paused-notifications", |run| returns_to_overwrites(run, true)),
+    ("sick-paused-overwrites", |run| returns_to_overwrites(run, Besides::Nothing)),
+    ("sick-paused-reconciles", |run| returns_to_overwrites(run, Besides::Delete)),
+    ("sick-paused-notifications", |run| returns_to_overwrites(run, Besides::Notifications)),
     ("sick-loading-ttl", |run| others_write(run, Fault::Loading, Expiring)),
     ("sick-loading-deletes", |run| others_write(run, Fault::Loading, Deleting)),
     ("sick-hung-disk-ttl", |run| others_write(run, Fault::Disk(Hung), Expiring)),

@@ -235,9 +235,19 @@ pub(super) fn member_list_hangs(run: &Run) -> Result<()> {
     nodes.await_equal().map(drop)
 }
 
+/// What happens besides the writes of [`returns_to_overwrites`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Besides {
+    Nothing,
+    /// Clients subscribe to keyspace notifications, which keep a snapshot.
+    Notifications,
+    /// A key is deleted. Its tombstone is freed under pressure, so the member has to reconcile.
+    Delete,
+}
+
 /// Checks that a member catches up after a pause while small values are overwritten at random, and
 /// that the others reject no write. Such writes soon copy most of a snapshot.
-pub(super) fn returns_to_overwrites(run: &Run, has_notifications: bool) -> Result<()> {
+pub(super) fn returns_to_overwrites(run: &Run, besides: Besides) -> Result<()> {
     const KEYS_PER_SECOND: u64 = 2000;
     const PAUSE: Duration = Duration::from_secs(15);
     const MAX_CATCH_UP_TIME: Duration = Duration::from_secs(20);
@@ -247,7 +257,7 @@ pub(super) fn returns_to_overwrites(run: &Run, has_notifications: bool) -> Resul
         .cluster
         .alive()
         .into_iter()
-        .filter(|_| has_notifications)
+        .filter(|_| besides == Besides::Notifications)
     {
         let mut client = nodes.client(at)?;
         let reply = client.ask("CONFIG SET notify-keyspace-events Ex")?;
@@ -265,6 +275,9 @@ pub(super) fn returns_to_overwrites(run: &Run, has_notifications: bool) -> Resul
         alongside(
             |is_done| load.write_paced_until(KEYS_PER_SECOND, |count| count >= keys || is_done()),
             || {
+                if besides == Besides::Delete {
+                    Load::set_and_delete(nodes.client(0)?).send_all(0..1)?;
+                }
                 sleep(PAUSE);
                 Load::set(nodes.client(0)?, "missed:", 100, "").send_all(0..1)?;
                 Fault::Paused.end(nodes)?;
