@@ -59,9 +59,19 @@ fn alone() -> Replica {
 
 /// Writes every `step`th key.
 fn fill(replica: &mut Replica, step: usize) {
-    let value = "v".repeat(200);
-    for n in (0..KEYS).step_by(step) {
-        let key = format!("key:{n:08}");
+    write_keys(replica, "key", (0..KEYS).step_by(step), 200);
+}
+
+/// Writes a value of `len` bytes to each of the keys with these `numbers`.
+fn write_keys(
+    replica: &mut Replica,
+    prefix: &str,
+    numbers: impl Iterator<Item = usize>,
+    len: usize,
+) {
+    let value = "v".repeat(len);
+    for n in numbers {
+        let key = format!("{prefix}:{n:08}");
         let written = replica.update::<LwwRegister<String>, _, UpdateError>(
             Time::ZERO,
             WALL,
@@ -74,6 +84,15 @@ fn fill(replica: &mut Replica, step: usize) {
         assert_eq!(written, Ok(()));
     }
     replica.forget_changes();
+}
+
+/// Returns a replica with the data of `a`, and no room for a snapshot of it.
+fn copy_without_room(a: &Replica) -> Replica {
+    let mut b = Replica::restore(config("b"), a.state(), Time::ZERO);
+    let mut policy = b.memory_policy();
+    policy.snapshot_room = Some(b.data_bytes() * 3 / 2);
+    b.set_memory_policy(Time::ZERO, policy);
+    b
 }
 
 /// Deletes a key on `a`, collects the tombstone and connects `b`. Returns the time.
@@ -120,12 +139,27 @@ fn scattered_changes_do_not_copy_a_store_that_fills_half_of_the_ceiling() {
     let _turn = exclusive();
     let mut a = alone();
     fill(&mut a, 1);
-    let mut b = Replica::restore(config("b"), a.state(), Time::ZERO);
-    let mut policy = b.memory_policy();
-    policy.snapshot_room = Some(b.data_bytes() * 3 / 2);
-    b.set_memory_policy(Time::ZERO, policy);
+    let mut b = copy_without_room(&a);
     fill(&mut a, 7);
     assert_below(reconcile(&mut a, &mut b), 50, &b);
+}
+
+#[test]
+fn values_that_have_shrunk_make_room_for_new_keys_that_sort_first() {
+    let _turn = exclusive();
+    let mut a = alone();
+    write_keys(&mut a, "key", 0..1000, 5000);
+    let mut b = copy_without_room(&a);
+    write_keys(&mut a, "key", 0..1000, 1);
+    write_keys(&mut a, "item", 0..KEYS, 1);
+    let now = connect_after_delete(&mut a, &mut b);
+    while b.memory_readings().staged.map_or(0, |it| it.values) < KEYS as u64 {
+        assert!(carry(now, &mut a, &mut b) | carry(now, &mut b, &mut a));
+    }
+    let ((), peak) =
+        peak_during(|| while carry(now, &mut a, &mut b) | carry(now, &mut b, &mut a) {});
+    assert_eq!(a.status().fingerprint, b.status().fingerprint);
+    assert_below(peak, 25, &b);
 }
 
 #[test]
