@@ -60,7 +60,7 @@ impl Scale {
         let all_regions = regions::REGIONS.min(nodes / 5);
         for (of, measured, unit) in [
             (
-                format!("{nodes} nodes write once per second: sent per node"),
+                format!("{nodes} nodes overwrite once per second: sent per node"),
                 all.bytes / 1e3,
                 "kB/s",
             ),
@@ -101,6 +101,8 @@ impl Scale {
         let of = format!("{MEMBERS} writers, {of_readers} read replicas: latency to all, p99");
         report.row(cells![of, share(&read.times), "ms"])?;
         report.row(cells!["copies received per read replica", read.copies, ""])?;
+        let of = "they start at once, beside those writes: until all have data";
+        report.row(cells![of, read.ready.as_secs_f64(), "s"])?;
         let spread = regions::spread(of_regions, all_regions, 100, 5).map_err(failed)?;
         let of = format!("{of_regions} nodes in {all_regions} regions: latency to all, p99");
         report.row(cells![of, share(&spread.times), "ms"])?;

@@ -12,19 +12,21 @@ use crate::measure::distant::{Delivery, WanNetwork};
 
 /// Size of each written value, in bytes.
 const VALUE: usize = 1000;
-/// Time allowed for all read replicas to find a source and catch up.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Seconds allowed for all read replicas to find a source and catch up, while the writes go on.
+const STARTUP_SECS: usize = 60;
+/// Time allowed for the last write to propagate.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Propagation latency and traffic for read replicas.
 #[derive(Clone, Debug)]
 pub struct Spread {
-    /// The time each write took to reach all nodes, in ascending order.
+    /// The time each write after the startup took to reach all nodes, in ascending order.
     pub times: Vec<Duration>,
-    /// Average number of times that a read replica received each event.
+    /// Average number of times that a read replica received each of those writes.
     pub copies: f64,
     /// Maximum number of intermediate read replicas between a read replica and a member.
     pub depth: usize,
-    /// Time until every read replica had a source and the initial data.
+    /// Time until every read replica had a source and the first write.
     pub ready: Duration,
 }
 
@@ -44,8 +46,8 @@ struct Progress {
     seen: Vec<Vec<usize>>,
     /// For each member's events, the write time and the number of nodes still missing it.
     missing: Vec<Vec<(Time, usize)>>,
-    /// The propagation time of each write, in order of completion.
-    times: Vec<Duration>,
+    /// When each write that has reached all nodes was made, and how long that took.
+    times: Vec<(Time, Duration)>,
 }
 
 impl Progress {
@@ -64,6 +66,13 @@ impl Progress {
         self.missing[at].push((now, self.all - 1));
     }
 
+    /// Returns the number of writes that the read replicas lack, summed over all of them.
+    fn undelivered(&self, members: usize) -> u64 {
+        let written: usize = self.missing.iter().map(Vec::len).sum();
+        let lacked = |seen: &Vec<usize>| written - seen.iter().sum::<usize>();
+        self.seen[members..].iter().map(lacked).sum::<usize>() as u64
+    }
+
     fn on_delivery(&mut self, on_delivery: Delivery<'_>) {
         let (now, at, replica) = (on_delivery.now, on_delivery.to, on_delivery.replica);
         for (of, id) in self.ids.iter().enumerate() {
@@ -72,7 +81,7 @@ impl Progress {
                 let (written, missing) = &mut self.missing[of][event];
                 *missing -= 1;
                 if *missing == 0 {
-                    self.times.push(now.since(*written));
+                    self.times.push((*written, now.since(*written)));
                 }
             }
             self.seen[at][of] = self.seen[at][of].max(newest);
@@ -119,8 +128,9 @@ fn write(net: &mut WanNetwork, progress: &mut Progress, at: usize) -> Result<(),
     written.map_err(|error| error.to_string())
 }
 
-/// Runs `members` members that each write once per second, along with `readers` read replicas.
-/// `delays` is the minimum and maximum one-way delay.
+/// Starts `readers` read replicas beside `members` members that each overwrite a value once per
+/// second, and measures the writes of the `seconds` after the startup. `delays` is the minimum and
+/// maximum one-way delay.
 ///
 /// # Errors
 ///
@@ -136,39 +146,37 @@ pub fn spread(
         .iter()
         .map(|node| node.replica.replica_id());
     let mut progress = Progress::new(members + readers, ids.collect());
-    for at in 0..members {
-        write(&mut net, &mut progress, at)?;
+    let (early, writes) = (members * STARTUP_SECS, members * seconds);
+    let due = |number: usize| Time::ZERO + Duration::from_secs(1) * number as u32 / members as u32;
+    let mut before = 0;
+    for number in 0..early + writes {
+        net.run_until(due(number), |on_delivery| progress.on_delivery(on_delivery))?;
+        if number == early {
+            // The writes that are still on their way belong to the startup.
+            before = received(&net, members) + progress.undelivered(members);
+        }
+        write(&mut net, &mut progress, number % members)?;
     }
-    let start = Time::ZERO + STARTUP_TIMEOUT;
-    net.run_until(start, |on_delivery| progress.on_delivery(on_delivery))?;
-    if progress.times.len() < members {
-        return Err(format!(
-            "a node is still missing the initial writes after {STARTUP_TIMEOUT:?}"
-        ));
-    }
-    let ready = std::mem::take(&mut progress.times).into_iter().max();
-    let before = received(&net, members);
-    let writes = members * seconds;
-    for write_number in 0..writes {
-        let now = start + Duration::from_secs(1) * write_number as u32 / members as u32;
-        net.run_until(now, |on_delivery| progress.on_delivery(on_delivery))?;
-        write(&mut net, &mut progress, write_number % members)?;
-    }
-    let end = net.now + Duration::from_secs(5);
+    let end = net.now + CONVERGENCE_TIMEOUT;
     net.run_until(end, |on_delivery| progress.on_delivery(on_delivery))?;
-    let (after, mut times) = (received(&net, members), progress.times);
-    if times.len() != writes {
-        let missing = writes - times.len();
-        return Err(format!(
-            "{missing} of {writes} writes did not reach all nodes"
-        ));
+    let missing = early + writes - progress.times.len();
+    if missing > 0 {
+        return Err(format!("{missing} writes did not reach all nodes"));
     }
+    let first = (progress.times.iter()).find(|(written, _)| *written == Time::ZERO);
+    let ready = first
+        .map(|(_, took)| *took)
+        .filter(|took| *took <= due(early).since_start())
+        .ok_or_else(|| format!("a node was not ready after {STARTUP_SECS} s"))?;
+    let measured = (progress.times.iter()).filter(|(written, _)| *written >= due(early));
+    let mut times: Vec<Duration> = measured.map(|(_, took)| *took).collect();
     times.sort_unstable();
+    let events = received(&net, members).saturating_sub(before);
     Ok(Spread {
         times,
-        copies: (after - before) as f64 / (writes * readers.max(1)) as f64,
+        copies: events as f64 / (writes * readers.max(1)) as f64,
         depth: depth(&net, members),
-        ready: ready.unwrap_or_default(),
+        ready,
     })
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use crdt_core::PnCounter;
+use crdt_core::LwwRegister;
 use dd_gossip::{NodeId, Replica, Time, UpdateError};
 
 use crate::measure::config;
@@ -29,7 +29,8 @@ pub struct Costs {
     pub confirmed: u64,
 }
 
-/// Runs `nodes` nodes, of which the first `writers` write once per second at staggered times.
+/// Runs `nodes` nodes, of which the first `writers` overwrite a number once per second, at staggered
+/// times.
 ///
 /// # Errors
 ///
@@ -131,8 +132,9 @@ fn step(
     let place: BTreeMap<&NodeId, usize> = names.iter().zip(0..).collect();
     for (at, replica) in all.iter_mut().enumerate() {
         if writes(at) {
-            let written = replica.transaction::<_, UpdateError>(now, 0, |tx| {
-                tx.edit::<PnCounter>(names[at].as_str().as_bytes()).add(1);
+            let wall = now.since_start().as_millis() as u64;
+            let written = replica.transaction::<_, UpdateError>(now, wall, |tx| {
+                (tx.edit::<LwwRegister<u64>>(names[at].as_str().as_bytes())).set(&wall);
                 Ok(())
             });
             written.map_err(|error| error.to_string())?;
