@@ -169,6 +169,26 @@ mod slow {
     use super::*;
 
     #[test]
+    fn the_readings_include_a_second_transfer_beside_a_stalled_one() {
+        let mut net = far_behind_two_writers();
+        let staged = |net: &Net| net["c"].memory_readings().staged;
+        while staged(&net).map_or(0, |it| it.bytes) < 2_000_000 {
+            deliver_to_c(&mut net, "a", 1);
+        }
+        let stalled = staged(&net).unwrap();
+        assert_eq!(stalled.other_bytes, 0);
+        net.run_millis(SECOND);
+        for _ in 0..200 {
+            deliver_to_c(&mut net, "b", 1);
+            if staged(&net).is_none_or(|it| it.other_bytes > 1_500_000) {
+                break;
+            }
+        }
+        let both = staged(&net).unwrap();
+        assert!(both.bytes == stalled.bytes && both.other_bytes > 1_500_000);
+    }
+
+    #[test]
     fn a_fast_reconciliation_overtakes_a_slow_one() {
         let mut net = far_behind_two_writers();
         while net["c"].memory_readings().staged.map_or(0, |it| it.bytes) < 2_000_000 {

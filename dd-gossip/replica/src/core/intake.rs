@@ -70,7 +70,8 @@ impl Core {
                     sender: sender.clone(),
                     sender_has_all: self.is_contained_in(sender),
                     bytes,
-                    values: self.staged_values(),
+                    other_bytes: self.all_staged().map(|it| it.bytes() as u64).sum::<u64>() - bytes,
+                    values: self.all_staged().map(PackedUnits::value_count).sum(),
                     events: self.staged_events(),
                 }),
             lacks_room_to_catch_up: self.lacks_room_to_catch_up(),
@@ -159,10 +160,9 @@ impl Core {
         staged.max_by_key(|(_, bytes)| *bytes)
     }
 
-    fn staged_values(&self) -> u64 {
+    fn all_staged(&self) -> impl Iterator<Item = &PackedUnits> {
         let processes = self.peers.processes();
-        let staged = processes.filter_map(|process| process.catch_up.incoming.staged());
-        staged.map(PackedUnits::value_count).sum()
+        processes.filter_map(|process| process.catch_up.incoming.staged())
     }
 
     /// Returns [`StagedTransfers::events`], or 0 if nothing is staged.

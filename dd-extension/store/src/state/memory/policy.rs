@@ -90,8 +90,8 @@ const SNAPSHOT_ROOM: Fraction = Fraction(3, 4);
 /// The part of the ceiling to which the overhead of the process is rounded, because writers wake
 /// the driver whenever the policy changes.
 const OVERHEAD_STEP: Fraction = Fraction(1, 20);
-/// A reconciliation is large if it and the data each take at least this part of the ceiling.
-/// Otherwise something else is using the memory.
+/// A reconciliation is large if it takes at least this part of the ceiling, and so do the data and
+/// other transfers together. Otherwise something else is using the memory.
 const LARGE_RECONCILIATION: Fraction = Fraction(1, 8);
 /// Typical size of a tombstone, in bytes.
 const TOMBSTONE_BYTES: u64 = 100;
@@ -211,6 +211,9 @@ impl Snapshots {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Staged {
     pub(crate) bytes: u64,
+    /// What smaller transfers have staged. One that has stalled, as when its sender has abandoned
+    /// it, does not keep another peer from starting one.
+    pub(crate) other_bytes: u64,
     pub(crate) values: u64,
     /// The number of events that its commit applies, including deletes that it only implies.
     pub(crate) events: u64,
@@ -272,10 +275,16 @@ impl Readings {
         })
     }
 
-    /// Returns the staged reconciliation if it is a second copy of much of the store.
+    /// Returns the staged reconciliation if it is a second copy of much of the store, or of another
+    /// transfer.
     fn large_reconciliation(&self) -> Option<Staged> {
         let min = LARGE_RECONCILIATION.of(self.ceiling?);
-        self.staged.filter(|it| it.bytes.min(self.in_use) >= min)
+        // A starting node would drop its data again, and forget what the first drop requires back.
+        let counts_others = self.is_caught_up && !self.is_reader;
+        self.staged.filter(|it| {
+            let beside = self.in_use + if counts_others { it.other_bytes } else { 0 };
+            it.bytes.min(beside) >= min
+        })
     }
 }
 
