@@ -136,6 +136,52 @@ pub(super) fn majority_lacks_room(run: &Run) -> Result<()> {
     check_replaced(run, &mut nodes, count)
 }
 
+/// Checks that an empty member survives if its sender stalls near the end of a reconciliation, and
+/// another peer sends the same data again.
+pub(super) fn stalled_sender(run: &Run) -> Result<()> {
+    /// In bytes per second. This leaves time to stop the sender before the end.
+    const RATE: u32 = 8_000_000;
+    let setup = Setup {
+        limit: 90 * MB,
+        // One copy of the data fits, but not two.
+        container_percent: 145,
+        has_relays: true,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
+    nodes.cut_off(BEHIND)?;
+    wait_until("the connections time out", || {
+        Ok(nodes.status(BEHIND)?.connected_peers() == 0)
+    })?;
+    Load::set_and_delete(nodes.client(0)?).send_all(0..1)?;
+    let mut orders = Load::set(nodes.client(0)?, "order:", 4000, "");
+    orders.fill_to(85 * MB)?;
+    nodes.await_equal_among(MAJORITY)?;
+    // Under memory pressure the tombstone is collected, which forces a reconciliation.
+    for at in MAJORITY {
+        wait_until("the tombstone is collected", || {
+            Ok(nodes.cluster.node(*at)?.number("records")? == 0)
+        })?;
+    }
+    let before = nodes.received(BEHIND)?;
+    for (peer, rate, bytes) in [(0, RATE, 5 * MB), (1, RATE / 100, 71 * MB)] {
+        nodes.cluster.set_link_rate(peer, BEHIND, Some(rate));
+        nodes.cluster.set_cut(peer, BEHIND, false);
+        wait_until("the transfer has advanced", || {
+            Ok(nodes.received(BEHIND)? - before >= bytes)
+        })?;
+    }
+    nodes.cluster.node(0)?.signal("STOP")?;
+    nodes.cluster.set_link_rate(1, BEHIND, None);
+    let done = nodes.status(BEHIND)?.reconciliations()?;
+    ensure!(done == 0, "the transfer ended before its sender stopped");
+    let took = nodes.await_equal_among(&[1, BEHIND])?;
+    run.note(format!("equal after {took:.1?}"));
+    nodes.cluster.node(0)?.signal("CONT")?;
+    nodes.await_equal()?;
+    check_none_lost(run, &mut nodes, "order:", orders.next)
+}
+
 /// Cuts off a member of a half-full 1 GB cluster, which takes 20 000 deletes per second throughout.
 pub(super) fn missed_deletes(run: &Run) -> Result<()> {
     const DELETES_PER_SECOND: u64 = 20_000;

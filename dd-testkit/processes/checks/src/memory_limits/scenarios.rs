@@ -84,6 +84,7 @@ pub(super) const EXCLUSIVE: &[Scenario] = &[
     ("cache-slow-member", full_cache_outruns_link),
     ("sick-paused-reconciles", |run| returns_to_overwrites(run, Besides::Delete)),
     ("sick-shaped-link", shaped_link),
+    ("stalled-sender", catch_up::stalled_sender),
     ("cache-survivor", cache::survivor),
     ("merge-small-values", merges::small_values),
     ("full-store-expires", expiry::full_store),
