@@ -90,8 +90,8 @@ const SNAPSHOT_ROOM: Fraction = Fraction(3, 4);
 /// The part of the ceiling to which the overhead of the process is rounded, because writers wake
 /// the driver whenever the policy changes.
 const OVERHEAD_STEP: Fraction = Fraction(1, 20);
-/// A reconciliation is large if it takes at least this part of the ceiling, and so do the data and
-/// other transfers together. Otherwise something else is using the memory.
+/// A reconciliation is large if it and the data each take at least this part of the ceiling.
+/// Otherwise something else is using the memory. A running member counts other transfers as data.
 const LARGE_RECONCILIATION: Fraction = Fraction(1, 8);
 /// Typical size of a tombstone, in bytes.
 const TOMBSTONE_BYTES: u64 = 100;
@@ -279,7 +279,8 @@ impl Readings {
     /// transfer.
     fn large_reconciliation(&self) -> Option<Staged> {
         let min = LARGE_RECONCILIATION.of(self.ceiling?);
-        // A starting node would drop its data again, and forget what the first drop requires back.
+        // Any other node would respond by dropping its data. A second drop would forget the events
+        // that it must get back after the first.
         let counts_others = self.is_caught_up && !self.is_reader;
         self.staged.filter(|it| {
             let beside = self.in_use + if counts_others { it.other_bytes } else { 0 };

@@ -269,7 +269,12 @@ fn each_reconciliation_that_does_not_fit_halves_a_cache() {
 
 #[test]
 fn a_running_node_with_little_data_gives_up_one_of_two_transfers_that_do_not_fit() {
+    let reader = Readings {
+        is_reader: true,
+        ..store(20, 91)
+    };
     let outcomes = [
+        (reader, Reconciliation::Continue),
         (cache(20, 91), Reconciliation::RetryAfter(CACHE_RETRY_DELAY)),
         (store(20, 91), Reconciliation::RetryAfter(RETRY_DELAY)),
         (store(0, 91).starting(), Reconciliation::Continue),
