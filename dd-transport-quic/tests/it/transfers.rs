@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use dd_gossip::{SendError, TransportEvent};
+use dd_gossip::{SendError, Transport, TransportEvent};
 use dd_testkit::{Hub, HubFaults};
-use tokio::time::{Instant, sleep};
+use dd_transport_quic::QuicTransport;
+use tokio::time::{Instant, advance, sleep};
 
-use crate::links::{OUTAGE, connect, node};
+use crate::links::{OUTAGE, attached, connect, identity, node, over};
 use crate::node::{Node, id};
 
 const FRAME: usize = 50_000;
@@ -86,4 +87,44 @@ async fn a_loss_on_an_idle_connection_does_not_slow_the_next_transfer_down() {
             "{seconds} s, not {without_loss} s"
         );
     }
+}
+
+/// Checks that a transfer begins at the usual speed once `a`'s dial has been answered.
+async fn assert_usual_speed(mut a: Node, mut b: Node) {
+    a.connected("b").await;
+    b.connected("a").await;
+    let seconds = transfer(&mut a, &mut b).await;
+    let usual = transfer_over(wide_area()).await;
+    assert!(seconds < 1.2 * usual, "{seconds} s, not {usual} s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dial_that_waited_for_a_paused_node_does_not_slow_the_first_transfer_down() {
+    const PAUSE: Duration = Duration::from_secs(2);
+    const MOMENT: Duration = Duration::from_millis(10);
+    // The first packet arrives just after the pause, and its retransmissions don't.
+    let hub = Hub::new(HubFaults {
+        latency: PAUSE + 3 * MOMENT,
+        ..HubFaults::default()
+    });
+    let (mut a, b) = (node(&hub, "a", 1200), node(&hub, "b", 1200));
+    a.transport.connect(&id("b"), "b").unwrap();
+    sleep(MOMENT).await;
+    hub.set_faults(OUTAGE);
+    advance(PAUSE).await;
+    sleep(MOMENT).await;
+    hub.set_faults(wide_area());
+    assert_usual_speed(a, b).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dial_that_waited_for_a_starting_node_does_not_slow_the_first_transfer_down() {
+    let hub = Hub::new(wide_area());
+    let config = over(attached(&hub, "b", 1200));
+    let transport = QuicTransport::bind_paused(identity("b", "secret"), config).unwrap();
+    let mut a = node(&hub, "a", 1200);
+    a.transport.connect(&id("b"), "b").unwrap();
+    sleep(Duration::from_millis(2500)).await;
+    transport.start_accepting();
+    assert_usual_speed(a, Node { transport }).await;
 }
