@@ -16,7 +16,7 @@ const PATIENT_RTT: Duration = Duration::from_millis(333);
 /// Length of the first connection ID of a prompt dial, in bytes. quinn's own have 20.
 const PROMPT_ID_LENGTH: usize = 16;
 
-/// Over UDP, the two paces are the same.
+/// Over UDP, the two paces retransmit equally soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
     Patient,

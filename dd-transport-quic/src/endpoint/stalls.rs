@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-/// Interval of the timer whose lateness shows a stall. A peer only dials again after a much longer
-/// silence.
+/// Interval of the timer whose lateness shows a stall. We may miss this much of one. The peers that
+/// were connected only dial again after a much longer stall.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The lateness from which we assume a stall. A wrong guess costs a dial one round trip.
 const MIN_STALL: Duration = Duration::from_millis(500);
