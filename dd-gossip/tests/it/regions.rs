@@ -234,6 +234,30 @@ fn votes_are_earned_as_soon_as_the_last_links_between_regions_work() {
 }
 
 #[test]
+fn a_source_that_learns_the_regions_late_feeds_its_gateway() {
+    let mut net = two_regions();
+    let (source, gateway) = gateways(&mut net)[0];
+    // The gateway asks for the region's events while the source takes it for a neighbour.
+    let member = |name| Member::new(node(name), String::new(), 1, MemberState::Up);
+    let now = net.now;
+    net[source].set_members(now, &ALL.map(member));
+    net.disconnect(source, gateway);
+    net.connect(source, gateway);
+    net.run_millis(1000);
+    set_members(&mut net, &ALL);
+    net.run_millis(1000);
+    let is_neighbour = |name: &&str| *name != source && region(name) == region(source);
+    let writer = ALL.into_iter().find(is_neighbour).unwrap();
+    let since = net.sent.len();
+    insert(&mut net, writer, "key", &"w".repeat(1_000));
+    net.run_millis(5);
+    net.assert_equal();
+    let sent = sent(&net, since);
+    let is_feed = |(from, to, _): &(&str, &str, usize)| (*from, *to) == (source, gateway);
+    assert!(sent.iter().any(is_feed), "{sent:?}");
+}
+
+#[test]
 fn gateway_that_is_ahead_of_its_new_source_gets_pushes() {
     // In the second cluster, "a" is the gateway for two regions, and asks one source at a time.
     for names in [&ALL[..], &["a", "g", "h", "i", "x", "y", "z"]] {

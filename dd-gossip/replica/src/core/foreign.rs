@@ -171,6 +171,7 @@ impl Core {
         tracing::info!(target: LOG_TARGET, node = %self.config.node, peer = %node, "no longer refusing a peer");
         let peer = self.peers.get_mut(node)?;
         let process = peer.process.insert(peer.foreign.take()?.process);
+        process.in_remote_region = peer.in_remote_region;
         process.control.add(ControlFrame::Features);
         process.control.add(ControlFrame::Digest);
         let (is_fed, must_answer) = (process.is_fed(), peer.must_answer());
