@@ -251,7 +251,17 @@ pub(super) fn returns_to_overwrites(run: &Run, besides: Besides) -> Result<()> {
     const KEYS_PER_SECOND: u64 = 2000;
     const PAUSE: Duration = Duration::from_secs(15);
     const MAX_CATCH_UP_TIME: Duration = Duration::from_secs(20);
-    let mut nodes = Fault::Paused.cluster(run)?;
+    // The buffers of a sync take a tenth of the small ceiling, so `docs/memory.md` asks for more.
+    // The reconciliation stays there, where a fragmented heap would get the member killed.
+    let limit = match besides {
+        Besides::Delete => SMALL_LIMIT,
+        _ => 2 * SMALL_LIMIT,
+    };
+    let setup = Setup {
+        limit,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::start(run, setup)?;
     let mut subscribers = Vec::new();
     for at in nodes
         .cluster
@@ -267,7 +277,7 @@ pub(super) fn returns_to_overwrites(run: &Run, besides: Besides) -> Result<()> {
         subscribers.push(client);
     }
     let mut load = Load::set(nodes.client(0)?, "user:", 100, "EX 3600").scattered();
-    load.fill_to(SMALL_LIMIT / 100 * 80)?;
+    load.fill_to(limit / 100 * 80)?;
     nodes.await_equal()?;
     let keys = std::mem::take(&mut load.next);
     let (written, took) = unaffected(run, &mut nodes, &[0, 1], |nodes| {
