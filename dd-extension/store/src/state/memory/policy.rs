@@ -113,6 +113,9 @@ const REGROW_INTERVAL: Duration = Duration::from_secs(5);
 const REGROW_DELAY: Duration = Duration::from_secs(2);
 /// How long a halved cache waits for the next attempt of the transfer before it regrows quickly.
 const TRANSFER_RETRY_TIME: Duration = Duration::from_secs(10);
+/// Maximum time for which shrinking comes before transfers. Evictions may have to wait for a slow
+/// peer or disk, and a reconciliation that would fit must get its turn.
+const MAX_SHRINK_TIME: Duration = Duration::from_secs(30);
 /// How long after a local client tried to write the node still needs room.
 const WRITER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time that local changes wait for transfers to peers, unless memory is critical. A slow
@@ -361,6 +364,9 @@ struct History {
     resident_at_resize: u64,
     /// Until when the room may be needed again, by a burst or by a transfer that did not fit.
     needs_room_until: Time,
+    /// Since when a cache that abandoned a transfer has been shrinking to its target. The peer asks
+    /// again at once, so meanwhile nothing waits for transfers, and their snapshots are kept short.
+    making_room_since: Option<Time>,
     written_at: Option<Time>,
     /// Since when transfers to peers have been in progress while memory was short.
     sending_since: Option<Time>,
@@ -390,7 +396,15 @@ impl Policy {
         let mut history = self.history;
         let level = self.next_level(readings);
         let is_critical = readings.reaches(CRITICAL_PERCENT);
-        let waits = history.judge_snapshots(now, readings);
+        let is_shrinking = readings.can_evict && !history.has_shrunk(readings);
+        history.making_room_since = history
+            .making_room_since
+            .filter(|since| is_shrinking && now < *since + MAX_SHRINK_TIME);
+        let snapshots = Snapshots {
+            is_sending: readings.snapshots.is_sending && history.making_room_since.is_none(),
+            ..readings.snapshots
+        };
+        let waits = history.judge_snapshots(now, readings, snapshots);
         let reconciliation = history.judge_reconciliation(now, readings);
         let abandons_transfers = history.judge_transfers(now, readings);
         history.resize_cache(now, readings);
@@ -399,7 +413,7 @@ impl Policy {
             readings.is_ceiling_explicit && waits.peer_writes || history.lacks_room_since.is_some();
         let pauses_removals = waits.local_changes || pauses_intake;
         // While a snapshot exists, evicting copies blocks and frees nothing.
-        let has_snapshot = readings.snapshots.any() && readings.reaches(RESERVABLE_PERCENT);
+        let has_snapshot = snapshots.any() && readings.reaches(RESERVABLE_PERCENT);
         // Evictions are writes, and obey backpressure like those of clients. Otherwise they keep
         // peers behind, and each transfer makes the cache shrink further.
         let has_backlog = readings.snapshots.is_window_full;
@@ -508,9 +522,13 @@ impl Policy {
 }
 
 impl History {
-    /// Returns which changes should wait until the current snapshots are released.
-    fn judge_snapshots(&mut self, now: Time, readings: &Readings) -> SnapshotWaits {
-        let snapshots = readings.snapshots;
+    /// Returns which changes should wait until `snapshots` are released.
+    fn judge_snapshots(
+        &mut self,
+        now: Time,
+        readings: &Readings,
+        snapshots: Snapshots,
+    ) -> SnapshotWaits {
         let is_short = readings.reaches(RESERVABLE_PERCENT);
         let since = self.sending_since.unwrap_or(now);
         self.sending_since = (is_short && snapshots.is_sending).then_some(since);
@@ -544,18 +562,25 @@ impl History {
             copied_before: copied,
         });
         transfers.lowest_resident = transfers.lowest_resident.min(readings.resident);
-        // Only count growth that changes can explain. The rest is the transfer's own buffers, which
-        // every later attempt would need too.
-        let growth = (readings.resident - transfers.lowest_resident)
-            .min(copied.saturating_sub(transfers.copied_before));
+        let copied = copied.saturating_sub(transfers.copied_before);
+        let growth = match self.making_room_since {
+            // If each attempt could grow the process again, a few would take it to its ceiling.
+            Some(_) => copied,
+            // Only count growth that changes can explain. The rest is the transfer's own buffers,
+            // which every later attempt would need too.
+            None => copied.min(readings.resident - transfers.lowest_resident),
+        };
         let is_sending = readings.snapshots.is_sending;
         let abandons = is_sending
             && readings.is_ceiling_explicit
             && readings.reaches(ABANDON_PERCENT)
             && growth >= readings.ceiling.unwrap_or(0) / 100 * TRANSFER_GROWTH_PERCENT;
         self.transfers = (is_sending && !abandons).then_some(transfers);
-        if abandons && readings.can_evict && self.has_shrunk(readings) {
-            self.halve_cache(now);
+        if abandons && readings.can_evict {
+            if self.has_shrunk(readings) {
+                self.halve_cache(now);
+            }
+            self.making_room_since.get_or_insert(now);
         }
         abandons
     }

@@ -427,6 +427,62 @@ fn a_cache_that_abandons_a_transfer_makes_room_for_the_next() {
     }
 }
 
+/// Returns `readings` with a transfer, after `events` events in all.
+fn sending_after(mut readings: Readings, events: u64) -> Readings {
+    readings.snapshots.is_sending = true;
+    readings.snapshots.events = events;
+    readings
+}
+
+/// Returns a run in which a full cache has just abandoned a transfer, after 2000 events.
+fn abandoned() -> Run {
+    let mut run = Run::default();
+    run.step(sending_after(cache(90, 80), 0));
+    let policy = run.step(sending_after(cache(90, 90), 2000));
+    assert!(policy.abandons_transfers && policy.target_percent() <= 45);
+    run
+}
+
+#[test]
+fn a_halved_cache_shrinks_although_the_peer_asks_again() {
+    let mut run = abandoned();
+    let policy = run.step(sending_after(cache(90, 90), 2000));
+    assert!(policy.eviction_percent <= 45 && !policy.pauses_removals);
+    // It still waits for the disk.
+    let policy = run.step(sending_after(cache(90, 90), 2000).compacting());
+    assert!(policy.eviction_percent == 90 && policy.pauses_removals);
+
+    // The new snapshot is dropped before the process has grown again.
+    let mut abandons = |events| {
+        run.step(sending_after(cache(90, 90), events))
+            .abandons_transfers
+    };
+    assert_eq!([3000, 3300, 3300].map(&mut abandons), [false, true, false]);
+}
+
+#[test]
+fn transfers_come_first_again_once_a_cache_has_shrunk_or_has_no_more_to_evict() {
+    for readings in [cache(50, 90), store(70, 90)] {
+        let mut run = abandoned();
+        run.step(sending_after(readings, 2000));
+        // That lasts even if the cache refills meanwhile.
+        let policy = run.step(sending_after(cache(90, 90), 1_000_000));
+        assert!(!policy.abandons_transfers && policy.pauses_removals);
+    }
+}
+
+#[test]
+fn a_cache_that_cannot_shrink_lets_a_transfer_run_in_the_end() {
+    let mut run = abandoned();
+    let seconds = 1..=60;
+    let with_abandoned_transfer = seconds.filter(|second| {
+        run.hold(sending_after(cache(90, 90), second * 2000), 900);
+        run.step(sending_after(cache(90, 90), (second + 1) * 2000))
+            .abandons_transfers
+    });
+    assert_eq!(with_abandoned_transfer.count(), 29);
+}
+
 #[test]
 fn a_transfer_is_not_abandoned_for_its_own_buffers() {
     let sending = |process, events: u64| {
