@@ -252,7 +252,7 @@ pub(super) fn returns_to_overwrites(run: &Run, besides: Besides) -> Result<()> {
     const PAUSE: Duration = Duration::from_secs(15);
     const MAX_CATCH_UP_TIME: Duration = Duration::from_secs(20);
     // The buffers of a sync take a tenth of the small ceiling, so `docs/memory.md` asks for more.
-    // The reconciliation stays there, where a fragmented heap would get the member killed.
+    // The reconciliation keeps the small limit, at which a fragmented heap would be fatal.
     let limit = match besides {
         Besides::Delete => SMALL_LIMIT,
         _ => 2 * SMALL_LIMIT,
