@@ -6,7 +6,7 @@ use dd_testkit::Rng;
 use super::memory::LONG_TTL_SECS;
 use super::memory_ceiling::is_refused;
 use super::payload::payload;
-use super::{Setup, Workload, start};
+use super::{MEMORY_CEILING, Setup, Workload, start};
 use crate::client::{Client, Step};
 use crate::settings::SmallMemory;
 use crate::waits::MEASURE_TIME;
@@ -68,7 +68,12 @@ impl Workload for FullCache {
         let info = client.call("INFO memory").await?;
         let mut lines = info.text().lines();
         let used = lines.find_map(|line| line.strip_prefix("used_memory:")?.parse().ok());
-        let is_full = used.is_some_and(|used| (MEMORY.limit / 3..MEMORY.limit).contains(&used));
+        // Near the ceiling, up to five sides of a partition each choose 4/9 of the keys to evict.
+        let min = match client.world().has_workload(MEMORY_CEILING) {
+            true => MEMORY.limit / 25,
+            false => MEMORY.limit / 3,
+        };
+        let is_full = used.is_some_and(|used| (min..MEMORY.limit).contains(&used));
         client.expect(is_full, "wrong store size", used);
         Ok(())
     }
