@@ -21,8 +21,8 @@ const MEMBERS: usize = 5;
 /// and to all regions, and the catch-up traffic of a partitioned region.
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
-    /// Number of writing members. The region test uses twice as many nodes, and the read replica
-    /// test ten times as many
+    /// Number of members. The test in which all members write uses a fifth as many nodes, the
+    /// region test twice as many, and the read replica test ten times as many
     #[arg(long, default_value_t = 500)]
     nodes: usize,
     /// Duration of the region's partition, in hours
@@ -47,7 +47,9 @@ impl Scale {
         });
         let (nodes, few) = (self.nodes, self.nodes / 10);
         let failed = |error: String| anyhow!(error);
-        let all = wide::write(nodes, nodes, 3).map_err(failed)?;
+        // The time that this takes grows with the cube of the number of nodes.
+        let busy = nodes / 5;
+        let all = wide::write(busy, busy, 3).map_err(failed)?;
         let some = wide::write(nodes, few, 3).map_err(failed)?;
         let started = wide::start(nodes).map_err(failed)?;
         let share = |times: &[Duration]| {
@@ -60,7 +62,7 @@ impl Scale {
         let all_regions = regions::REGIONS.min(nodes / 5);
         for (of, measured, unit) in [
             (
-                format!("{nodes} nodes overwrite once per second: sent per node"),
+                format!("{busy} nodes overwrite once per second: sent per node"),
                 all.bytes / 1e3,
                 "kB/s",
             ),
@@ -70,7 +72,7 @@ impl Scale {
                 "% core",
             ),
             (
-                format!("{few} of the nodes write: average sent per node"),
+                format!("{few} of {nodes} nodes write: average sent per node"),
                 some.bytes / 1e3,
                 "kB/s",
             ),
