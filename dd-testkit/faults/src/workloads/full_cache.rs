@@ -68,9 +68,9 @@ impl Workload for FullCache {
         let info = client.call("INFO memory").await?;
         let mut lines = info.text().lines();
         let used = lines.find_map(|line| line.strip_prefix("used_memory:")?.parse().ok());
-        // Near the ceiling, up to five sides of a partition each choose 4/9 of the keys to evict.
+        // Near the ceiling, each side of a partition can evict a different half of the keys.
         let min = match client.world().has_workload(MEMORY_CEILING) {
-            true => MEMORY.limit / 25,
+            true => MEMORY.limit / 5,
             false => MEMORY.limit / 3,
         };
         let is_full = used.is_some_and(|used| (min..MEMORY.limit).contains(&used));
