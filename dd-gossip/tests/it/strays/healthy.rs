@@ -1,8 +1,11 @@
 //! Marks never keep the nodes of a healthy cluster apart.
 
+use std::iter::from_fn;
+
 use dd_gossip::{Config, Replica};
 
 use super::{DAY, MINUTE, Phase, World, each};
+use crate::support::craft;
 use crate::support::node;
 
 #[test]
@@ -133,6 +136,30 @@ fn a_refusal_ends_when_the_missing_mark_arrives() {
     world.net.run(MINUTE);
     assert_eq!(world.refused_by("a"), "");
     assert_eq!(world.nodes(Replica::is_damaged), "c");
+}
+
+#[test]
+fn regions_that_are_learned_during_a_refusal_apply_when_it_ends() {
+    let mut world = with_c_removed("abc", Phase::Bootstrapped);
+    world.start("d", "d", Phase::Bootstrapped, None);
+    world.net.run(2 * MINUTE);
+    let marked = world.backup("d");
+    world.meet("abd");
+    world.net.connect("a", "c");
+    world.net.run(MINUTE);
+    assert_eq!(world.refused_by("a"), "c");
+    world.has_regions = true;
+    let (now, view) = (world.net.now, world.view("abcd", Phase::Joined));
+    world.net["a"].handle_membership(now, &view);
+    world.start("e", "ce", Phase::Joined, marked);
+    world.net.connect("c", "e");
+    world.net.run(MINUTE);
+    assert_eq!(world.refused_by("a"), "");
+    // Node c is in another region, and has not asked for pushes.
+    world.net.pause_link("a", "c");
+    world.write("a", "later");
+    let frames: Vec<_> = from_fn(|| world.net.poll("a", "c")).collect();
+    assert_eq!(craft::data_bytes(&frames), 0);
 }
 
 /// The others lose power at each point of its catch-up.
