@@ -92,3 +92,26 @@ fn a_member_behind_a_broken_link_can_extend_a_new_key() {
         assert_eq!(cluster.call(0, "EXISTS session").await.item(), 1);
     });
 }
+
+/// Swarm seed 7002307. Node 1 starts to suspect the primary while nobody can hear it.
+#[test]
+fn a_node_that_returns_to_all_but_the_primary_may_take_over() {
+    let takes_over = |seconds| {
+        let mut has_taken_over = false;
+        with_primary(Scenario::new(3), async |cluster| {
+            cluster.start_workload("primary");
+            cluster.wait(seconds).await;
+            cluster.isolate(&[1]);
+            sleep(Duration::from_millis(3500)).await;
+            cluster.heal();
+            cluster.cut(0, 1);
+            // The link is back before the primary would hand over.
+            sleep(Duration::from_secs(6)).await;
+            cluster.heal();
+            sleep(Duration::from_secs(2)).await;
+            has_taken_over = cluster.has_needed("the primary may have been out of reach");
+        });
+        has_taken_over
+    };
+    assert!((1..30).any(takes_over));
+}
