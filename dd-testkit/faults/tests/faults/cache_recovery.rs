@@ -1,4 +1,4 @@
-//! A full cache after a restart with a lower limit, and after a member has been paused.
+//! A full cache after a restart with a lower limit, a partition, or the pause of a member.
 
 use std::time::Duration;
 
@@ -105,6 +105,39 @@ fn a_lower_limit_never_raises_the_ceiling_above_the_available_memory() {
         let reply = cluster.try_call(0, "SET session 1").await;
         assert!(matches!(reply, Value::Error(error) if error.contains("memory ceiling")));
         cluster.set_resident_bytes(0, 0);
+    });
+}
+
+/// Seed 22904357.
+#[test]
+fn a_cache_refills_after_both_sides_of_a_partition_have_shrunk_it() {
+    const LIMIT: u64 = 2 * MB;
+    cache(LIMIT).run(async |cluster| {
+        let used_percent = async || info(cluster, 0, "used_memory").await * 100 / LIMIT;
+        write_pages(cluster, 0, "old", 1000, 2000).await;
+        cluster.wait(1).await;
+        cluster.isolate(&[2]);
+        // Each side keeps the pages that its clients read.
+        for (node, first) in [(0, 0), (1, 0), (2, 1)] {
+            for step in (first..10).step_by(2) {
+                let reads = numbered(100, &format!("GET page:old:{step}:{{}}"));
+                cluster.call(node, &reads).await;
+            }
+        }
+        (0..3).for_each(|node| cluster.set_resident_percent(node, 82));
+        cluster.wait(10).await;
+        let apart = used_percent().await;
+        assert!((45..=50).contains(&apart), "{apart} %");
+
+        (0..3).for_each(|node| cluster.set_resident_percent(node, 0));
+        cluster.heal();
+        cluster.wait(10).await;
+        let healed = used_percent().await;
+        assert!((10..33).contains(&healed), "{healed} %");
+
+        write_pages(cluster, 0, "new", 1000, 2000).await;
+        let refilled = used_percent().await;
+        assert!((85..100).contains(&refilled), "{refilled} %");
     });
 }
 
