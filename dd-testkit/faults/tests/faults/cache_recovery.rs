@@ -133,6 +133,7 @@ fn a_cache_refills_after_both_sides_of_a_partition_have_shrunk_it() {
         cluster.heal();
         cluster.wait(10).await;
         let healed = used_percent().await;
+        // The upper bound only shows that the sides have evicted different pages.
         assert!((10..33).contains(&healed), "{healed} %");
 
         write_pages(cluster, 0, "new", 1000, 2000).await;

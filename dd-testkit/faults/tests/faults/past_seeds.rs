@@ -105,13 +105,15 @@ fn a_node_that_returns_to_all_but_the_primary_may_take_over() {
             sleep(Duration::from_millis(3500)).await;
             cluster.heal();
             cluster.cut(0, 1);
-            // The link is back before the primary would hand over.
+            // The cut stays under 10 s, from which a handover would be the excuse.
             sleep(Duration::from_secs(6)).await;
             cluster.heal();
             sleep(Duration::from_secs(2)).await;
-            has_taken_over = cluster.has_needed("the primary may have been out of reach");
+            has_taken_over = cluster.primary_of(2) == Some((1, 2))
+                && cluster.has_needed("the primary may have been out of reach");
         });
         has_taken_over
     };
+    // The failover is not a promise. If it no longer happens, remove `had_partial_return` too.
     assert!((1..30).any(takes_over));
 }
