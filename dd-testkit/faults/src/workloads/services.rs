@@ -28,6 +28,8 @@ const STATIC_UNLISTING_TIME: Duration = Duration::from_secs(16);
 /// Extra time that a deletion takes if a member has objected to it, and then waits for its turn. A
 /// member that has rejoined can suspect the owner seconds after the others do.
 const OBJECTION_TIME: Duration = Duration::from_secs(1);
+/// Number of frames in a row that a deletion takes: a query, its answer, and the push.
+const DELETION_FRAMES: u32 = 3;
 /// The longest gap that `docs/failures.md` allows after a partition that has [leaked](crate::leaks).
 const MAX_GAP: Duration = Duration::from_secs(2);
 
@@ -146,10 +148,11 @@ impl Services {
             Deployment::StaticList => STATIC_UNLISTING_TIME,
             _ => unlisting_time(world.running_nodes().len().max(world.size)),
         };
-        let Some(since) = world.now().checked_sub(limit) else {
+        let others = Vec::from_iter(world.running_nodes().into_iter().filter(|it| *it != owner));
+        let delay = max_delay(world, &others, world.now().saturating_sub(limit));
+        let Some(since) = world.now().checked_sub(limit + delay * DELETION_FRAMES) else {
             return;
         };
-        let others = Vec::from_iter(world.running_nodes().into_iter().filter(|it| *it != owner));
         let is_down = world.process(owner).or(world.stray(owner)).is_none()
             && world.machines[owner].killed_at.get() <= since;
         let is_mute_for =
@@ -174,4 +177,12 @@ impl Services {
         let is_listed = self.listed.borrow().contains(&owner);
         world.check(check, excuse, !is_listed, format_args!("n{node}: n{owner}"));
     }
+}
+
+/// Returns the longest delay between any of `nodes`, at `since` or later.
+fn max_delay(world: &World, nodes: &[usize], since: Duration) -> Duration {
+    let names = || nodes.iter().map(|node| world.name(*node));
+    let links = names().flat_map(|from| names().map(move |to| (from, to)));
+    let delays = links.map(|(from, to)| world.network.max_delay(from, to, since));
+    delays.max().unwrap_or_default()
 }
