@@ -18,6 +18,16 @@ fn pass(swarm: &Swarm, seed: u64) -> Report {
     outcome.unwrap_or_else(|report| panic!("{report}"))
 }
 
+/// Runs a mixed `seed` without the `skipped` steps. Its log must still have all `parts`.
+fn pass_shortened(seed: u64, skipped: &[usize], parts: &[&str]) {
+    let mut swarm = Swarm::new(SwarmKind::Mixed);
+    swarm.skipped = skipped.iter().copied().collect();
+    let log = pass(&swarm, seed).log.concat();
+    for part in parts {
+        assert!(log.contains(part), "the seed has changed: {log}");
+    }
+}
+
 #[test]
 fn seeds_pass_in_every_deployment() {
     let mut campaign = Swarm::new(SwarmKind::Mixed).campaign();
@@ -56,10 +66,21 @@ fn a_seed_replays_and_can_skip_a_step() {
 /// fails on all nodes but one.
 #[test]
 fn the_only_healthy_candidate_gets_its_turn_across_a_bridge() {
-    let mut swarm = Swarm::new(SwarmKind::Mixed);
-    swarm.skipped = BTreeSet::from([0, 1, 7, 9, 10, 14, 15]);
-    let log = pass(&swarm, 1_000_247).log.concat();
-    for part in ["StaticList", "leadership", "Bridge"] {
-        assert!(log.contains(part), "the seed has changed: {log}");
-    }
+    let skipped = [0, 1, 7, 9, 10, 14, 15];
+    pass_shortened(1_000_247, &skipped, &["StaticList", "leadership", "Bridge"]);
+}
+
+/// In this seed, the source crashes, and the link to the next is cut between two samples.
+#[test]
+fn a_read_replica_may_lose_a_source_that_it_has_just_found() {
+    let parts = ["Crash: [1]", "CutReader: [0],"];
+    pass_shortened(8_010_244, &[0, 1, 4, 5, 7, 9, 14, 15], &parts);
+}
+
+/// In this seed, the failure detector takes as long as it can, and the deletion crosses a delayed
+/// link.
+#[test]
+fn unlisting_a_silent_node_may_wait_for_a_delayed_link() {
+    let skipped = [3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16];
+    pass_shortened(8_010_524, &skipped, &["Mute: [0,", "Delay: [2,"]);
 }
