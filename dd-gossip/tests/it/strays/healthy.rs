@@ -2,7 +2,7 @@
 
 use std::iter::from_fn;
 
-use dd_gossip::{Config, Replica};
+use dd_gossip::{Config, Replica, Restored};
 
 use super::{DAY, MINUTE, Phase, World, each};
 use crate::support::craft;
@@ -121,8 +121,8 @@ fn an_emptied_node_that_writes_under_a_sealed_id_is_reset() {
     world.assert_merged();
 }
 
-#[test]
-fn a_refusal_ends_when_the_missing_mark_arrives() {
+/// Connects a to the removed node c, which lacks the mark of d. Also returns data with that mark.
+fn with_c_missing_a_mark() -> (World, Option<Restored>) {
     let mut world = with_c_removed("abc", Phase::Bootstrapped);
     world.start("d", "d", Phase::Bootstrapped, None);
     world.net.run(2 * MINUTE);
@@ -130,6 +130,12 @@ fn a_refusal_ends_when_the_missing_mark_arrives() {
     world.meet("abd");
     world.net.connect("a", "c");
     world.net.run(MINUTE);
+    (world, marked)
+}
+
+#[test]
+fn a_refusal_ends_when_the_missing_mark_arrives() {
+    let (mut world, marked) = with_c_missing_a_mark();
     assert_eq!(world.refused_by("c"), "a");
     world.start("e", "ce", Phase::Joined, marked);
     world.net.connect("c", "e");
@@ -140,13 +146,7 @@ fn a_refusal_ends_when_the_missing_mark_arrives() {
 
 #[test]
 fn regions_that_are_learned_during_a_refusal_apply_when_it_ends() {
-    let mut world = with_c_removed("abc", Phase::Bootstrapped);
-    world.start("d", "d", Phase::Bootstrapped, None);
-    world.net.run(2 * MINUTE);
-    let marked = world.backup("d");
-    world.meet("abd");
-    world.net.connect("a", "c");
-    world.net.run(MINUTE);
+    let (mut world, marked) = with_c_missing_a_mark();
     assert_eq!(world.refused_by("a"), "c");
     world.has_regions = true;
     let (now, view) = (world.net.now, world.view("abcd", Phase::Joined));
