@@ -105,7 +105,7 @@ fn a_node_that_returns_to_all_but_the_primary_may_take_over() {
             sleep(Duration::from_millis(3500)).await;
             cluster.heal();
             cluster.cut(0, 1);
-            // The cut stays under 10 s, from which a handover would be the excuse.
+            // Keep the cut under 10 s, so that `had_broken_link` does not excuse the failover.
             sleep(Duration::from_secs(6)).await;
             cluster.heal();
             sleep(Duration::from_secs(2)).await;
