@@ -57,6 +57,7 @@ mod realistic_cluster;
 mod recounts;
 mod regions;
 mod repair;
+mod run_until;
 mod sales;
 mod scheduled_job;
 mod scripted;
