@@ -30,6 +30,7 @@ mod network;
 mod node;
 #[cfg(feature = "quic")]
 mod quic;
+mod seed_checks;
 mod transport_health;
 
 pub use certificate::{Certificate, CertificateState, Validity};

@@ -11,6 +11,8 @@ pub struct TransportHealth {
     pub medium: Medium,
     /// The latest frame that the transport rejected with [`SendError::Size`].
     pub rejected_frame: Option<RejectedFrame>,
+    /// Why the seeds keep this autoscaled node from bootstrapping a cluster, with the remedy.
+    pub bootstrap_obstacle: Option<String>,
 }
 
 /// A frame that was too large for the transport.

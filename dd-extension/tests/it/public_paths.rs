@@ -31,12 +31,12 @@ use dd_extension::{
     Refund, Region, RegionStatus, RemoveError, RenewError, Repair, ReserveError, RestoreError,
     RestoreKeysError, RestoreSource, Reverted, Role, RoleStatus, SendError, Severity, SharedCached,
     SharedSecret, Snapshot, SpendError, StartError, StaticMembers, Status, StockStatus, StopError,
-    Store, StoreConfig, StoreError, StoreStatus, Subscription, SubscriptionAll, Swim, SwimTiming,
-    Timing, Token, TokenError, TokenNames, TokenOptions, TombstonesAwaited, TooManyBarriers,
-    Traffic, TrafficByKind, Transaction, Transport, TransportEvent, TransportStats, TryCountError,
-    TryUpdateError, UpdateAt, UpdateError, VerifyError, by_bytes, certificates, disk, documents,
-    limits, metrics, redis, restore, restore_for_cluster, status, status_page, tower, transport,
-    types, verify,
+    Stopping, Store, StoreConfig, StoreError, StoreStatus, Subscription, SubscriptionAll, Swim,
+    SwimTiming, Timing, Token, TokenError, TokenNames, TokenOptions, TombstonesAwaited,
+    TooManyBarriers, Traffic, TrafficByKind, Transaction, Transport, TransportEvent,
+    TransportStats, TryCountError, TryUpdateError, UpdateAt, UpdateError, VerifyError, by_bytes,
+    certificates, disk, documents, limits, metrics, redis, restore, restore_for_cluster, status,
+    status_page, tower, transport, types, verify,
 };
 
 #[test]

@@ -66,7 +66,7 @@ impl Replica {
     }
 
     /// Announces to all nodes whether this node is out of memory. Only writes an event if the
-    /// status changed. Does nothing on a read replica.
+    /// status changed. Does nothing on a read replica or a candidate.
     ///
     /// # Errors
     ///
@@ -74,7 +74,7 @@ impl Replica {
     pub fn tell_out_of_memory(&mut self, now: Time, is_out: bool) -> Result<(), UpdateError> {
         let own = self.core.config.replica.to_bytes();
         let reported = self.view::<Processes>(OUT_OF_MEMORY);
-        if self.is_reader() || reported.contains(&own) == is_out {
+        if !self.core.may_write() || reported.contains(&own) == is_out {
             return Ok(());
         }
         let is_of_peer = |process: &[u8; ReplicaId::LEN]| {

@@ -130,6 +130,14 @@ impl Side {
         self.is_majority() || self.share() == Share::Half && has_first
     }
 
+    /// Returns how many voters this side needs to rule out that the rest has a voting majority.
+    ///
+    /// Only the missing members can vote there, and nodes that join them earn no vote without such a
+    /// majority. Our own members without a vote make no difference.
+    pub fn voters_to_outnumber_the_rest(self) -> usize {
+        self.missing() + 1
+    }
+
     fn missing(self) -> usize {
         self.members.saturating_sub(self.size)
     }

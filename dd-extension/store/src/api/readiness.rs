@@ -9,8 +9,9 @@ impl Store {
     /// Waits for the initial catch-up, after which this node has all the data of the first peer
     /// that responded.
     ///
-    /// The store can be read and written before that. There is no built-in timeout, so wrap the
-    /// call in your own. Cancel-safe.
+    /// The store can be read before that. It can also be written, unless the node is
+    /// [autoscaled](crate::ClusterConfig::autoscale). There is no built-in timeout, so wrap the call
+    /// in your own. Cancel-safe.
     ///
     /// When this returns depends on the other members that the node knew when the store started:
     ///

@@ -13,10 +13,10 @@ use crate::{Member, MemberState, Membership};
 
 /// How long to wait before bootstrapping once all expected nodes have met. One of them may be just
 /// about to discover an existing cluster.
-const ALL_PRESENT_DELAY: Duration = Duration::from_secs(1);
+pub(super) const ALL_PRESENT_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait before bootstrapping if only a majority has met. The missing nodes may belong
 /// to an existing cluster and be slow to respond.
-const MAJORITY_PRESENT_DELAY: Duration = Duration::from_secs(10);
+pub(super) const MAJORITY_PRESENT_DELAY: Duration = Duration::from_secs(10);
 
 /// How far a node has come in finding its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,13 +99,14 @@ impl Swim {
         if !self.has_joined() {
             self.phase = phase;
             self.version += 1;
-            self.announce_joined();
+            self.announce_phase();
         }
     }
 
-    /// Returns when this node will bootstrap the cluster if nothing changes.
+    /// Returns when this node will bootstrap the cluster if nothing changes. A candidate has
+    /// [its own rule](super::search).
     pub(super) fn bootstrap_at(&self) -> Option<Time> {
-        let is_searching = self.phase == Phase::Searching && !self.left;
+        let is_searching = self.phase == Phase::Searching && !self.left && !self.is_hidden();
         let nodes = self.nodes.filter(|_| is_searching)?;
         let present = self
             .states

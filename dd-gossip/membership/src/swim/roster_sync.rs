@@ -58,7 +58,9 @@ const MAX_PENDING_COMPARISONS: usize = 2;
 #[derive(Debug)]
 pub(super) struct RosterSync {
     /// The nodes that compare roster hashes.
-    hash_peers: BTreeSet<NodeId>,
+    pub(super) hash_peers: BTreeSet<NodeId>,
+    /// Those among them whose latest summary said that they have joined.
+    pub(super) joined_peers: BTreeSet<NodeId>,
     /// The nodes that run the first release, and must be sent every entry.
     pub(super) legacy_peers: BTreeSet<NodeId>,
     /// The nodes that we have asked for the entries we lack, and that have not sent `COMPLETE` yet.
@@ -78,6 +80,7 @@ impl RosterSync {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             hash_peers: BTreeSet::new(),
+            joined_peers: BTreeSet::new(),
             legacy_peers: BTreeSet::new(),
             pending_comparisons: BTreeSet::new(),
             unanswered: BTreeMap::new(),
@@ -91,6 +94,7 @@ impl RosterSync {
     /// Forgets `node`, which has disconnected or is a read replica.
     pub(super) fn remove(&mut self, node: &NodeId) {
         self.hash_peers.remove(node);
+        self.joined_peers.remove(node);
         self.legacy_peers.remove(node);
         self.pending_comparisons.remove(node);
         self.unanswered.remove(node);
@@ -132,9 +136,12 @@ impl Swim {
 
     /// Sends `peer` the entries that are queued for it.
     pub(super) fn send_entries(&mut self, peer: &NodeId) {
-        let Some(due) = self.sync.unsent_entries.remove(peer) else {
+        let Some(mut due) = self.sync.unsent_entries.remove(peer) else {
             return;
         };
+        if !self.passes_on_roster() {
+            due.retain(|node| *node == self.local && !self.is_hidden());
+        }
         // Include members that are down. Otherwise, a new node would compute majorities without
         // them.
         let updates: Vec<RosterUpdate> = self
@@ -152,7 +159,8 @@ impl Swim {
             .collect();
         for part in roster::messages(&updates) {
             let mut w = Writer::new();
-            w.byte(if self.has_joined() { ROSTER } else { NEWCOMER });
+            let has_joined = self.has_joined() && self.passes_on_roster();
+            w.byte(if has_joined { ROSTER } else { NEWCOMER });
             roster::encode(part, &mut w);
             self.send(peer, w);
         }
@@ -163,7 +171,7 @@ impl Swim {
     fn send_complete(&mut self, to: &NodeId) {
         let mut w = Writer::new();
         w.byte(COMPLETE);
-        w.byte(u8::from(self.has_joined()));
+        w.byte(u8::from(self.has_joined() && self.passes_on_roster()));
         self.send(to, w);
     }
 
@@ -181,8 +189,9 @@ impl Swim {
             .get_or_insert(now + self.timing.probe);
     }
 
-    /// Notifies connected nodes that we have joined, since they may be waiting to join through us.
-    pub(super) fn announce_joined(&mut self) {
+    /// Tells the connected nodes whether we have joined, since they may be waiting to join through
+    /// us.
+    pub(super) fn announce_phase(&mut self) {
         for peer in self.sync.hash_peers.clone() {
             self.send_summary(&peer, false);
         }
@@ -217,8 +226,11 @@ impl Swim {
         if self.sync.next_comparison.take_if(|at| *at <= now).is_none() || self.left {
             return;
         }
-        let at = self.sync.rng.below(self.sync.hash_peers.len());
-        if let Some(peer) = self.sync.hash_peers.iter().nth(at).cloned() {
+        // A candidate has no entries to give, and asks for ours by itself.
+        let peers = self.sync.hash_peers.iter();
+        let mut peers = peers.filter(|peer| !self.candidates.contains_key(*peer));
+        let at = self.sync.rng.below(peers.clone().count());
+        if let Some(peer) = peers.nth(at).cloned() {
             self.send_summary(&peer, true);
         }
         if !self.connected.is_empty() {
@@ -270,10 +282,16 @@ impl Swim {
         if flags > JOINED | WANTS_COMPARISON {
             return Err(DecodeError::Invalid("roster flags").into());
         }
-        self.sync.hash_peers.insert(from.clone());
+        if self.sync.hash_peers.insert(from.clone()) {
+            self.restart_search_wait();
+        }
         // The roster hashes exclude nodes that are permanently gone. A joining node still needs
         // their entries, in order to delete the keys that the departed nodes owned.
         let is_newcomer = flags & JOINED == 0;
+        match is_newcomer {
+            true => self.sync.joined_peers.remove(from),
+            false => self.sync.joined_peers.insert(from.clone()),
+        };
         let is_equal = hash == self.roster.hash() && !(is_newcomer && self.roster.has_departed());
         if is_equal {
             self.record_known_members(from);
@@ -287,11 +305,12 @@ impl Swim {
         }
         if flags & JOINED != 0
             && !self.has_joined()
+            && !self.candidates.contains_key(from)
             && self.sync.pending_comparisons.len() < MAX_PENDING_COMPARISONS
         {
             self.send_summary(from, true);
         }
-        if !is_equal && flags & WANTS_COMPARISON == 0 {
+        if !is_equal && flags & WANTS_COMPARISON == 0 && !self.candidates.contains_key(from) {
             self.compare_connected(now, from);
         }
         Ok(())

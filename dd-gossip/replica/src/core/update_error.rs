@@ -37,8 +37,11 @@ pub enum UpdateError {
     /// The idle timeout is below one second ([`MIN_IDLE`]), so writes would expire immediately.
     #[error("idle timeout {0:?} is too short: the minimum is {MIN_IDLE:?}")]
     Idle(Duration),
-    /// This node is a read replica.
-    #[error("this node is a read replica; write to a member of the cluster instead")]
+    /// This node is not a member: it is a read replica, or an autoscaled node that is not ready yet.
+    #[error(
+        "this node is a read replica, or an autoscaled node that is not ready yet; write to a \
+         member of the cluster instead"
+    )]
     ReadOnly,
     /// The store that runs this replica has stopped. The replica itself never returns this.
     #[error("the store was stopped")]

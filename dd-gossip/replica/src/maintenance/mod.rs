@@ -47,7 +47,7 @@ impl Maintenance {
         let timers = [
             self.poll_gc_timeout(core),
             (!core.health.is_damaged()).then_some(self.scrub.due),
-            (!core.is_reader()).then(|| self.sealing.poll_timeout()),
+            core.may_write().then(|| self.sealing.poll_timeout()),
         ];
         timers.into_iter().flatten().min()
     }

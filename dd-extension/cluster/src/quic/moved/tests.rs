@@ -48,6 +48,7 @@ fn found_at(seeds: &str) -> Members {
         timing: SwimTiming::default(),
         removal_grace: Duration::MAX,
         is_disposable: false,
+        is_autoscaled: false,
         idle_timeout: Duration::ZERO,
         quorum: BootstrapQuorum::Majority,
         nodes: Some(2),

@@ -30,6 +30,10 @@ impl Diagnosis<'_> {
             if member.is_some_and(|member| member.state == MemberState::Down) {
                 continue;
             }
+            // It is behind until it has loaded, and serves nobody meanwhile.
+            if status.is_candidate(&peer.node) {
+                continue;
+            }
             let directions = [
                 (&peer.node, local, peer.behind_by),
                 (local, &peer.node, peer.ahead_by),
@@ -60,10 +64,24 @@ impl Diagnosis<'_> {
             self.report(ProblemKind::Refused, text, remedy);
         } else if !status.replica.joined {
             let text = "this node has not joined a cluster, so it is not ready".to_owned();
-            let remedy = "It waits for a member of the cluster. Check that its seeds are running. \
-                After a restart of all nodes there is no member, so they must form the cluster \
-                again: start each with `Swim::of_nodes` and seeds";
+            let remedy = match &status.transport_health.bootstrap_obstacle {
+                Some(obstacle) => format!("It can't bootstrap a new one, because {obstacle}"),
+                None if status.is_autoscaled => {
+                    "It has lost its members while it was loading, and \
+                    bootstraps a new cluster once the minimum number of nodes is running"
+                        .to_owned()
+                }
+                None => "It waits for a member of the cluster. Check that its seeds are running. \
+                    After a restart of all nodes there is no member, so they must form the cluster \
+                    again: start each with `Swim::of_nodes` and seeds"
+                    .to_owned(),
+            };
             self.report(ProblemKind::NotJoined, text, remedy);
+        } else if status.awaits_admission {
+            let text = "this node has loaded the data, and waits to become a member".to_owned();
+            let remedy = "Wait: it joins once a majority can take another member, and otherwise \
+                after a few failure detection periods";
+            self.report(ProblemKind::CatchingUp, text, remedy);
         } else if !status.replica.lost_sources.is_empty() {
             let text = format!(
                 "this node started empty, and can't reach the members that may have the data: {}",
