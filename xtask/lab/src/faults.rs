@@ -46,6 +46,13 @@ impl Faults {
     pub(crate) fn run(&self) -> Result<()> {
         let start = Instant::now();
         let swarm = self.swarm();
+        if self.workload.is_some()
+            && swarm
+                .as_ref()
+                .is_some_and(|it| it.kind == SwarmKind::Scaling)
+        {
+            bail!("scaling seeds have their own workload: omit --workload");
+        }
         let index = workload_names().position(|name| Some(name) == self.workload.as_deref());
         let run = |seed| {
             let outcome = match (&swarm, index) {

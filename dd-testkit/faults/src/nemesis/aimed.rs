@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{CONVERGENCE_TIMEOUT, Nemesis, REST_TIME};
-use crate::world::CLUSTER;
+use crate::journal::CLUSTER;
 
 /// Number of aimed faults in a run.
 const FAULTS_PER_RUN: usize = 2;

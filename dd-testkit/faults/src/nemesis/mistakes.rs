@@ -13,8 +13,8 @@ use super::{
 use crate::canaries::{self, Canaries};
 use crate::directory::DirectoryCopy;
 use crate::health::DELIVERY_TIME;
+use crate::journal::CLUSTER;
 use crate::strays::{Launch, SEAL_TIME};
-use crate::world::CLUSTER;
 
 /// Share of the episodes that have a mistake, in a run with mistakes.
 const EPISODE_PERCENT: usize = 65;

@@ -1,6 +1,7 @@
 //! A short campaign. `FAULT_SEEDS=17..18` runs other seeds without a release build, and
 //! `FAULT_WORKLOAD=stream` adds that workload to every seed. The modules hold scripted scenarios.
 
+mod autoscaling;
 mod availability;
 mod cache_recovery;
 mod catching_up;

@@ -1,0 +1,379 @@
+//! Starts, stops and kills pods, as an orchestrator does.
+
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use dd_gossip::{NodeId, SwimTiming};
+use dd_store::types::{Context, ReplicaId};
+use dd_store::{Cluster, DistributedData, Readiness, SimulatedNode, Store, StoreConfig};
+use dd_test_host::SimHost;
+use dd_testkit::FaultyDisk;
+use tokio::sync::Notify;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use super::dns::SERVICE;
+use super::transport::PodTransport;
+use super::{Fleet, NODES, Scaling};
+use crate::checks::PAUSED;
+use crate::host::new_host;
+
+/// Time after which the connections of a dead pod have timed out.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(11);
+/// The documented limit for a stop.
+const MAX_STOP_TIME: Duration = Duration::from_secs(32);
+
+const STOP_FAILED: &str = "a stop failed";
+const STOP_TOO_SLOW: &str = "a stop took too long";
+const NOT_HANDED_OVER: &str = "a stop succeeded although no other pod had the pod's writes";
+pub(super) const CHECKS: &[&str] = &[STOP_FAILED, STOP_TOO_SLOW, NOT_HANDED_OVER];
+
+/// How long a new pod takes to load the data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// A few round trips.
+    Fast,
+    /// About 3 s.
+    Medium,
+    /// About 15 s.
+    Slow,
+}
+
+impl Load {
+    fn bytes_per_sec(self) -> u64 {
+        match self {
+            Self::Fast => 0,
+            Self::Medium => 100_000,
+            Self::Slow => 20_000,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Running,
+    Stopping,
+    /// The process has ended at this time.
+    Ended(Duration),
+}
+
+/// One process. A container that restarts in its pod is another one with the same name.
+pub(super) struct Pod {
+    pub(super) number: usize,
+    pub(super) name: NodeId,
+    pub(super) is_autoscaled: bool,
+    pub(super) host: Arc<SimHost>,
+    pub(super) phase: Cell<Phase>,
+    /// Set once the pod has found its cluster.
+    pub(super) node: OnceCell<Node>,
+    /// Whether the pod's store has ever been ready.
+    pub(super) has_served: Cell<bool>,
+    /// The bytes of data per second that it processes until it has loaded. Zero is unlimited.
+    pub(super) load_rate: Arc<AtomicU64>,
+    pub(super) was_paused: Cell<bool>,
+    /// When its stop began, once that has succeeded.
+    pub(super) clean_stop: Cell<Option<Duration>>,
+    signal: Notify,
+}
+
+pub(super) struct Node {
+    pub(super) cluster: Cluster,
+    pub(super) store: Store,
+    first_replica: ReplicaId,
+    data: DistributedData,
+}
+
+impl Pod {
+    pub(super) fn store(&self) -> Option<&Store> {
+        self.node.get().map(|node| &node.store)
+    }
+
+    pub(super) fn serves(&self) -> bool {
+        (self.store()).is_some_and(|store| store.readiness() == Readiness::Ready)
+    }
+
+    /// Returns the events that this process has, or had when it ended.
+    pub(super) fn events(&self) -> Context {
+        (self.store()).map_or_else(Context::new, |store| store.by_bytes().context())
+    }
+
+    /// Returns the events that this process has created.
+    pub(super) fn own_events(&self) -> Context {
+        let events = self.events();
+        let is_own = |origin: &ReplicaId| {
+            let first = self.node.get().map(|node| node.first_replica);
+            first.is_some_and(|first| origin.node() == first.node() && *origin >= first)
+        };
+        events.restrict(events.iter().map(|(origin, _)| origin).filter(is_own))
+    }
+}
+
+impl Fleet {
+    pub(super) fn pod(&self, number: usize) -> Rc<Pod> {
+        Rc::clone(&self.pods.borrow()[number])
+    }
+
+    pub(super) fn pods_where(&self, is: impl Fn(&Pod) -> bool) -> Vec<Rc<Pod>> {
+        self.pods
+            .borrow()
+            .iter()
+            .filter(|it| is(it))
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn running_pods(&self) -> Vec<Rc<Pod>> {
+        self.pods_where(|pod| pod.phase.get() == Phase::Running)
+    }
+
+    /// Returns the pods that are running or stopping.
+    pub(super) fn live_pods(&self) -> Vec<Rc<Pod>> {
+        self.pods_where(|pod| !matches!(pod.phase.get(), Phase::Ended(_)))
+    }
+
+    /// Returns the pods that are running, and have not been told to stop.
+    pub fn running(&self) -> Vec<usize> {
+        self.running_pods().iter().map(|pod| pod.number).collect()
+    }
+
+    /// Returns true if `pod` passes its readiness probe.
+    pub fn serves(&self, pod: usize) -> bool {
+        self.pod(pod).serves()
+    }
+
+    /// Returns true if `pod` has found its cluster, and has started its store.
+    pub fn has_joined(&self, pod: usize) -> bool {
+        self.pod(pod).store().is_some()
+    }
+
+    /// Calls the API of `pod`, from inside its process.
+    ///
+    /// # Panics
+    ///
+    /// Panics if it has not found its cluster.
+    pub async fn with_store<T>(&self, pod: usize, call: impl AsyncFnOnce(&Store) -> T) -> T {
+        let pod = self.pod(pod);
+        let store = pod.store().expect("the pod has joined");
+        pod.host.run(call(store)).await
+    }
+
+    /// Returns true if `pod` has stopped without an error.
+    pub fn has_stopped_cleanly(&self, pod: usize) -> bool {
+        self.pod(pod).clean_stop.get().is_some()
+    }
+
+    /// Starts `count` pods without waiting for them, and returns them.
+    pub fn start(&self, count: usize, load: Load) -> Vec<usize> {
+        let start = |_| {
+            // As in a Deployment, the order of the names says nothing about the age of the pods.
+            let prefix = self.rng.borrow_mut().below(100);
+            let name = format!("p{prefix:02}-{}", self.pods.borrow().len());
+            let name: NodeId = name.parse().expect("the name is valid");
+            self.network.add_node(&name);
+            self.dns.add(&name);
+            self.launch(name, load, true)
+        };
+        let pods = Vec::from_iter((0..count).map(start));
+        self.journal.log(format!("{pods:?} start, {load:?}"));
+        pods
+    }
+
+    /// Kills the process of `pod`, and starts another under its name. Returns that one.
+    pub fn restart(&self, pod: usize, load: Load) -> usize {
+        let old = self.pod(pod);
+        self.end_abruptly(&old);
+        let new = self.launch(old.name.clone(), load, false);
+        self.journal
+            .log(format!("{pod} restarts as {new}, {load:?}"));
+        new
+    }
+
+    fn launch(&self, name: NodeId, load: Load, is_new: bool) -> usize {
+        let seed = self.rng.borrow_mut().next_u64();
+        let pod = Rc::new(Pod {
+            number: self.pods.borrow().len(),
+            name,
+            is_autoscaled: self.scaling.get() == Scaling::Autoscale,
+            host: new_host(self.now(), seed, FaultyDisk::new()),
+            phase: Cell::new(Phase::Running),
+            node: OnceCell::new(),
+            has_served: Cell::new(false),
+            load_rate: Arc::new(load.bytes_per_sec().into()),
+            was_paused: Cell::new(false),
+            clean_stop: Cell::new(None),
+            signal: Notify::new(),
+        });
+        self.pods.borrow_mut().push(Rc::clone(&pod));
+        if is_new {
+            self.place(&pod);
+        }
+        self.journal.count("pods", 1);
+        let (fleet, number) = (self.clone(), pod.number);
+        spawn_local(async move { pod.host.run(fleet.run_pod(&pod)).await });
+        number
+    }
+
+    async fn run_pod(&self, pod: &Rc<Pod>) {
+        let settings = SimulatedNode {
+            name: pod.name.clone(),
+            address: pod.name.to_string(),
+            seeds: vec![SERVICE.to_owned()],
+            nodes: NODES,
+            join_only: false,
+            is_read_replica: false,
+            data: None,
+            timing: SwimTiming::default(),
+            removal_grace: self.removal_grace.get(),
+            is_disposable: true,
+            leaves_on_stop: true,
+            is_autoscaled: pod.is_autoscaled,
+            region: None,
+        };
+        let transport = Box::new(PodTransport::new(self, pod));
+        let id = "pods".parse().expect("the name is valid");
+        let cluster = tokio::select! {
+            biased;
+            () = pod.signal.notified() => return self.remove(pod, Duration::ZERO),
+            cluster = Cluster::join_simulated(id, settings, transport) => cluster,
+        };
+        let (cluster, data) = (cluster.expect("the pod joins"), DistributedData::new());
+        let store = data.start(&cluster, StoreConfig::default()).await;
+        let store = store.expect("the store starts");
+        let node = pod.node.get_or_init(|| Node {
+            first_replica: store.status().expect("the store runs").replica.replica,
+            cluster,
+            store,
+            data,
+        });
+        // As in a real service, the campaign runs until the store stops.
+        let (fleet, leader) = (self.clone(), Rc::clone(pod));
+        spawn_local(async move { leader.host.run(fleet.campaign(&leader)).await });
+        tokio::select! {
+            biased;
+            () = pod.signal.notified() => {}
+            () = self.serve(pod, &node.store) => unreachable!("the service never returns"),
+        }
+        self.stop_store(pod, node).await;
+    }
+
+    async fn stop_store(&self, pod: &Pod, node: &Node) {
+        let (began, writes) = (self.now(), pod.own_events());
+        let result = node.data.stop().await;
+        let (journal, took) = (&self.journal, self.now() - began);
+        journal.log(format!(
+            "{} has stopped after {took:?}: {result:?}",
+            pod.number
+        ));
+        let excuse = pod.was_paused.get().then_some(PAUSED);
+        journal.expect_unless(excuse, took <= MAX_STOP_TIME, STOP_TOO_SLOW, took);
+        let excuse = self.obstacle_to_majority(began);
+        self.record_stop(pod, began);
+        let excuse = excuse.or(self.loss_of_all_data(began));
+        journal.expect_unless(excuse, result.is_ok(), STOP_FAILED, pod.number);
+        if result.is_ok() {
+            pod.clean_stop.set(Some(began));
+            let others = self.pods_where(|other| {
+                other.number != pod.number
+                    && !matches!(other.phase.get(), Phase::Ended(at) if at < began)
+            });
+            let is_held =
+                writes.is_empty() || others.iter().any(|it| writes.is_subset(&it.events()));
+            journal.expect(is_held, NOT_HANDED_OVER, pod.number);
+        }
+        self.remove(pod, Duration::ZERO);
+    }
+
+    /// Sends SIGTERM to `pods`, without waiting for them.
+    pub fn stop(&self, pods: &[usize]) {
+        self.journal.log(format!("{pods:?} are told to stop"));
+        for pod in pods.iter().map(|pod| self.pod(*pod)) {
+            let kind = if self.has_loaded(&pod) {
+                "loaded"
+            } else {
+                "loading"
+            };
+            self.journal
+                .count(&format!("fault Stop of a {kind} pod"), 1);
+            pod.phase.set(Phase::Stopping);
+            pod.signal.notify_one();
+        }
+        self.change.notify_waiters();
+        self.update_risks();
+    }
+
+    /// Waits until all pods that were told to stop have done so.
+    pub async fn stopped(&self) {
+        let is_done = async || self.live_pods().len() == self.running().len();
+        self.within(2 * MAX_STOP_TIME.as_secs(), is_done).await;
+    }
+
+    /// Kills `pods`. DNS lists them for `linger` more seconds, as when their machine has failed.
+    pub fn kill(&self, pods: &[usize], linger: u64) {
+        let line = format!("{pods:?} are killed, and stay in DNS for {linger} s");
+        self.journal.log(line);
+        for pod in pods.iter().map(|pod| self.pod(*pod)) {
+            self.end_abruptly(&pod);
+            self.remove(&pod, Duration::from_secs(linger));
+        }
+    }
+
+    fn end_abruptly(&self, pod: &Pod) {
+        let kind = if self.has_loaded(pod) {
+            "loaded"
+        } else {
+            "loading"
+        };
+        self.journal
+            .count(&format!("fault Kill of a {kind} pod"), 1);
+        pod.host.freeze();
+        pod.phase.set(Phase::Ended(self.now()));
+        self.network.set_awake(&pod.name, false);
+        self.record_kill(pod);
+        self.change.notify_waiters();
+    }
+
+    /// Takes a `pod` whose process has ended off the network, and out of DNS after `linger`.
+    fn remove(&self, pod: &Pod, linger: Duration) {
+        pod.phase.set(Phase::Ended(self.now()));
+        self.dns.remove(&pod.name, linger);
+        self.network.set_awake(&pod.name, false);
+        let (network, name) = (self.network.clone(), pod.name.clone());
+        spawn_local(async move {
+            sleep(IDLE_TIMEOUT).await;
+            // This closes the port of a killed process, to which new pods could otherwise connect.
+            drop(network.transport(&name));
+            network.set_awake(&name, false);
+            network.remove_node(&name);
+        });
+    }
+
+    /// Starts or stops pods until `size` are running. Those that don't serve are stopped first.
+    pub fn scale_to(&self, size: usize, load: Load) {
+        let mut running = self.running();
+        if size > running.len() {
+            self.start(size - running.len(), load);
+        } else if size < running.len() {
+            self.rng.borrow_mut().shuffle(&mut running);
+            running.sort_by_key(|pod| !self.serves(*pod));
+            self.stop(&running[size..]);
+        }
+    }
+
+    /// Replaces all pods, `surge` at a time. If new ones don't become ready, it stops those instead,
+    /// and returns false.
+    pub async fn roll_out(&self, surge: usize, load: Load) -> bool {
+        for old in self.running().chunks(surge) {
+            let new = self.start(old.len(), load);
+            let all_serve = async || new.iter().all(|pod| self.serves(*pod));
+            if !self.within(40, all_serve).await {
+                self.stop(&new);
+                return false;
+            }
+            self.stop(old);
+        }
+        true
+    }
+}
