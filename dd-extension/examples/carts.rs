@@ -17,7 +17,7 @@
 //! ```
 //!
 //! Type `new ann` into one, which prints the ID of a cart. Then try `add ID apple`, `show ID`,
-//! `owner ann` and `top` on any node. Ctrl-D stops a node.
+//! `owner ann` and `top` on any node. Ctrl-C or Ctrl-D stops a node.
 //!
 //! `cargo xtask carts` checks this program through restarts that come more often than the TTL.
 
@@ -30,15 +30,16 @@ use std::time::{Duration, UNIX_EPOCH};
 use dd_extension::certificates::SharedSecret;
 use dd_extension::types::{LwwRegister, PnCounterMap, record};
 use dd_extension::{
-    Change, Cluster, ClusterConfig, Consistency, DistributedData, Error, Key, Keys, Store,
-    StoreConfig,
+    Change, ClusterConfig, Consistency, DistributedData, Error, Key, Keys, Store, StoreConfig,
 };
+use tokio::signal::ctrl_c;
 use tokio::sync::mpsc;
 
 static DD: DistributedData = DistributedData::new();
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
+    let shutdown = async { ctrl_c().await.expect("failed to listen for Ctrl-C") };
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [name, directory, secret_file, ttl, address, others @ ..] = &args[..] else {
         return Err(Error::other(
@@ -60,17 +61,19 @@ async fn main() -> Result<(), Error> {
     for other in others {
         config = config.seed(other);
     }
-    let cluster = Cluster::join_or_bootstrap(config).await?;
-    let store = DD.start(&cluster, StoreConfig::default()).await?;
-    store.ready().await?;
-
-    // A failure, such as a full store, must not stop the service. The next start tries again.
-    if let Err(error) = replace_idle_timeout(&store, &CARTS, ttl).await {
-        eprintln!("some carts have no TTL yet: {error}");
-    }
-    let result = serve(&store, ttl).await;
-    DD.stop().await?;
-    result
+    let settings = StoreConfig::default();
+    DD.run_until(shutdown, config, settings, async |_, store, stopping| {
+        store.ready().await?;
+        // A failure, such as a full store, must not stop the service. The next start tries again.
+        if let Err(error) = replace_idle_timeout(&store, &CARTS, ttl).await {
+            eprintln!("some carts have no TTL yet: {error}");
+        }
+        tokio::select! {
+            () = stopping => Ok(()),
+            result = serve(&store, ttl) => result,
+        }
+    })
+    .await
 }
 
 record! {

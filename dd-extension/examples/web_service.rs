@@ -12,7 +12,7 @@
 
 use std::env;
 use std::error::Error;
-use std::future::Future;
+use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use axum::routing::{get, post, put};
 use axum::{Extension, Json, Router};
 use dd_extension::tower::{RateLimitLayer, Sessions, WithoutMajority};
 use dd_extension::types::OrSet;
-use dd_extension::{Budgets, Change, Cluster, ClusterConfig, DistributedData, Identity, Keys};
+use dd_extension::{Budgets, Change, ClusterConfig, DistributedData, Identity, Keys};
 use dd_extension::{Store, StoreConfig, StoreError, StoreStatus};
 use futures::{Stream, StreamExt};
 use serde_json::json;
@@ -58,25 +58,28 @@ struct App {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    let shutdown = stop_signal()?;
     let setting = |name, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
     // For local development only. Use certificates in production.
     let identity = Identity::dev(&"shop".parse()?, &setting("NODE", "a").parse()?, "a secret")?;
     let config =
         ClusterConfig::new(setting("LISTEN", "127.0.0.1:7400").parse()?).identity(identity);
-    let cluster = match env::var("SEED") {
-        Ok(seed) => Cluster::join(config.seed(seed)).await?,
-        Err(_) => Cluster::bootstrap(config).await?,
+    let config = match env::var("SEED") {
+        Ok(seed) => config.seed(seed).nodes(2).join_only(),
+        Err(_) => config.nodes(1),
     };
-    let store = DD.start(&cluster, StoreConfig::default()).await?;
-    // Catch up with the other nodes before accepting requests.
-    store.ready().await?;
-    let listener = TcpListener::bind(setting("HTTP", "127.0.0.1:8000")).await?;
-    println!("http://{}/carts/ann", listener.local_addr()?);
-    serve(listener, App::new(store)?, terminated()).await?;
-    // After the last request, hand unreplicated writes to the peers. A node that will restart under
-    // a different name, as in a Kubernetes `Deployment`, should set `leave_on_stop`.
-    DD.stop().await?;
-    Ok(())
+    let settings = StoreConfig::default();
+    // After the last request, this hands unreplicated writes to the peers. A node that will restart
+    // under a different name, as in a Kubernetes `Deployment`, needs `autoscale` or
+    // `leave_on_stop`.
+    DD.run_until(shutdown, config, settings, async |_, store, stopping| {
+        // Catch up with the other nodes before accepting requests.
+        store.ready().await?;
+        let listener = TcpListener::bind(setting("HTTP", "127.0.0.1:8000")).await?;
+        println!("http://{}/carts/ann", listener.local_addr()?);
+        Ok(serve(listener, App::new(store)?, stopping).await?)
+    })
+    .await
 }
 
 /// Serves requests until `stop` completes, then waits for in-flight requests to finish.
@@ -84,7 +87,7 @@ async fn serve(
     listener: TcpListener,
     app: App,
     stop: impl Future<Output = ()> + Send + 'static,
-) -> std::io::Result<()> {
+) -> io::Result<()> {
     let stopping = app.stopping.clone();
     let service = router(app).into_make_service_with_connect_info::<SocketAddr>();
     let server = axum::serve(listener, service);
@@ -95,22 +98,28 @@ async fn serve(
     server.with_graceful_shutdown(stop).await
 }
 
-/// Waits for Ctrl-C or for SIGTERM, which container runtimes send.
-async fn terminated() {
+/// Installs handlers for Ctrl-C and for the SIGTERM that stops a container, and returns a future
+/// that waits for either.
+fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     #[cfg(unix)]
-    {
+    let (mut interrupt, mut terminate) = {
         use tokio::signal::unix::{SignalKind, signal};
-        if let Ok(mut term) = signal(SignalKind::terminate()) {
-            tokio::select! {
-                _ = term.recv() => return,
-                _ = tokio::signal::ctrl_c() => return,
-            }
+        (
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::terminate())?,
+        )
+    };
+    #[cfg(windows)]
+    let (mut interrupt, mut terminate) = {
+        use tokio::signal::windows::{ctrl_c, ctrl_shutdown};
+        (ctrl_c()?, ctrl_shutdown()?)
+    };
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
         }
-    }
-    // If no signal handler can be installed, serve until the process is killed.
-    if tokio::signal::ctrl_c().await.is_err() {
-        std::future::pending::<()>().await;
-    }
+    })
 }
 
 impl App {
@@ -284,6 +293,7 @@ impl IntoResponse for Problem {
 mod tests {
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
+    use dd_extension::Cluster;
     use dd_testkit::MemoryNetwork;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tower::ServiceExt;

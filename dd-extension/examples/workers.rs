@@ -25,11 +25,10 @@ use dd_extension::certificates::SharedSecret;
 use dd_extension::disk::Durability;
 use dd_extension::types::LwwRegister;
 use dd_extension::{
-    Budgets, Cluster, ClusterConfig, DistributedData, Error, FencingToken, Keys, LeaderGuard,
-    NodeId, OwnedKeys, Role, SpendError, Store, StoreConfig, StoreError,
+    Budgets, ClusterConfig, DistributedData, Error, FencingToken, Keys, LeaderGuard, NodeId,
+    OwnedKeys, Role, SpendError, Store, StoreConfig, StoreError,
 };
 use futures::FutureExt;
-use tokio::signal;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -37,6 +36,7 @@ static DD: DistributedData = DistributedData::new();
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
+    let shutdown = stop_signal()?;
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [name, directory, address, others @ ..] = &args[..] else {
         return Err(Error::other(
@@ -55,38 +55,48 @@ async fn main() -> Result<(), Error> {
     for other in others {
         config = config.seed(other);
     }
-    let cluster = Cluster::join_or_bootstrap(config).await?;
     // With this, fencing tokens and the job's budget survive a power loss on all nodes.
     let mut settings = StoreConfig::default();
     settings.durability = Durability::Acknowledged;
-    let store = DD.start(&cluster, settings).await?;
-    store.ready().await?;
-    println!("ready");
-
     let plan = directory.join("plan.txt");
-    let result = tokio::select! {
-        biased;
-        signal = stop_signal() => signal.map_err(Error::from),
-        result = run_worker(&store, address) => result,
-        result = run_singleton(&store, &plan) => result,
-        result = report_leaders(&store) => result,
-        result = run_schedule(&store) => result,
-    };
-    // This removes the node from the registry, and hands its role over.
-    DD.stop().await?;
-    result
+    // The stop at the end removes the node from the registry, and hands its role over.
+    DD.run_until(shutdown, config, settings, async |_, store, stopping| {
+        store.ready().await?;
+        println!("ready");
+        tokio::select! {
+            biased;
+            () = stopping => Ok(()),
+            result = run_worker(&store, address) => result,
+            result = run_singleton(&store, &plan) => result,
+            result = report_leaders(&store) => result,
+            result = run_schedule(&store) => result,
+        }
+    })
+    .await
 }
 
-/// Waits for Ctrl-C, or for the SIGTERM that stops a container.
-async fn stop_signal() -> io::Result<()> {
+/// Installs handlers for Ctrl-C and for the SIGTERM that stops a container, and returns a future
+/// that waits for either.
+fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     #[cfg(unix)]
-    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    let (mut interrupt, mut terminate) = {
+        use tokio::signal::unix::{SignalKind, signal};
+        (
+            signal(SignalKind::interrupt())?,
+            signal(SignalKind::terminate())?,
+        )
+    };
     #[cfg(windows)]
-    let mut terminate = signal::windows::ctrl_shutdown()?;
-    tokio::select! {
-        result = signal::ctrl_c() => result,
-        _ = terminate.recv() => Ok(()),
-    }
+    let (mut interrupt, mut terminate) = {
+        use tokio::signal::windows::{ctrl_c, ctrl_shutdown};
+        (ctrl_c()?, ctrl_shutdown()?)
+    };
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
 }
 
 const SERVICES: OwnedKeys<LwwRegister<String>> = Keys::owned("service/");

@@ -15,17 +15,21 @@
 
 mod pump;
 
+use std::io::stdin;
 use std::path::Path;
 use std::process::Command;
 
 use dd_extension::certificates::SharedSecret;
 use dd_extension::types::LwwRegister;
 use dd_extension::{
-    Cluster, ClusterConfig, Consistency, DistributedData, Error, Key, Store, StoreConfig,
+    Cluster, ClusterConfig, Consistency, DistributedData, Error, Key, Stopping, Store, StoreConfig,
 };
-use tokio::task::spawn_blocking;
+use tokio::signal::ctrl_c;
+use tokio::sync::mpsc;
 
 use crate::pump::{CLUSTER, GROUP, is_topic_level, mqtt_link};
+
+static DD: DistributedData = DistributedData::new();
 
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
 /// Large packets save CPU time, because the client and the broker work per message.
@@ -34,6 +38,7 @@ const USAGE: &str = "usage: over_mqtt NAME DIRECTORY BROKER_HOST:PORT NODES [NAM
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
+    let shutdown = async { ctrl_c().await.expect("failed to listen for Ctrl-C") };
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [name, directory, broker, first, rest @ ..] = &args[..] else {
         return Err(Error::other(USAGE));
@@ -79,20 +84,30 @@ async fn main() -> Result<(), Error> {
             println!("{}", *waiting.borrow());
         }
     });
-    let cluster = Cluster::join_or_bootstrap(config.tell_waiting(progress)).await?;
-    let dd = DistributedData::new();
-    let store = dd.start(&cluster, StoreConfig::default()).await?;
+    let config = config.tell_waiting(progress);
+    DD.run_until(shutdown, config, StoreConfig::default(), serve)
+        .await
+}
+
+/// Answers each line of the standard input, until the input ends or the node is told to stop.
+async fn serve(cluster: Cluster, store: Store, mut stopping: Stopping) -> Result<(), Error> {
     store.ready().await?;
     println!("ready");
 
-    let read_line = || std::io::stdin().lines().next().transpose();
-    while let Some(line) = spawn_blocking(read_line).await.map_err(Error::other)?? {
-        match run(&cluster, &store, &line).await {
+    // Read on a thread of its own, because the runtime would wait for a blocking task at the end.
+    let (sender, mut lines) = mpsc::channel(1);
+    std::thread::spawn(move || stdin().lines().try_for_each(|it| sender.blocking_send(it)));
+    loop {
+        let line = tokio::select! {
+            () = &mut stopping => None,
+            line = lines.recv() => line,
+        };
+        let Some(line) = line else { return Ok(()) };
+        match run(&cluster, &store, &line?).await {
             Ok(reply) => println!("{reply}"),
             Err(error) => println!("error: {error}"),
         }
     }
-    Ok(dd.stop().await?)
 }
 
 async fn run(cluster: &Cluster, store: &Store, command: &str) -> Result<String, Error> {
