@@ -1,13 +1,14 @@
-//! The production service of `docs/embedding.md`, which lists its environment variables. It needs
+//! The production service of `docs/embedding.md`, which has its variables and manifests. It needs
 //! Unix.
 //!
-//! `cargo xtask service` checks this program through rolling restarts and with a cut-off pod.
+//! `cargo xtask service` checks this program on real processes, and
+//! `cargo xtask deployments service` on Kubernetes.
 
 use axum::{Router, extract::State, http::StatusCode, routing::get};
 use dd_extension::status_page::StatusPage;
 use dd_extension::types::PnCounter;
 use dd_extension::{Cluster, ClusterConfig, DistributedData, Error, Key};
-use dd_extension::{MaxMemory, Store, StoreConfig};
+use dd_extension::{MaxMemory, Stopping, Store, StoreConfig};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -16,18 +17,21 @@ const HITS: Key<PnCounter> = Key::new("hits");
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
+    // Install the handler first: until then, process 1 of a container ignores the signal.
+    let mut terminate = signal(SignalKind::terminate())?;
+    let shutdown = async move { _ = terminate.recv().await };
     tracing_subscriber::fmt().init();
-    let cluster = Cluster::join_or_bootstrap(ClusterConfig::from_env()?).await?;
     let mut settings = StoreConfig::default();
     settings.max_memory = Some(MaxMemory::new(500_000_000).without_ceiling());
-    let store = DD.start(&cluster, settings).await?;
+    let cluster = ClusterConfig::from_env()?;
+    DD.run_until(shutdown, cluster, settings, serve).await
+}
+
+async fn serve(_cluster: Cluster, store: Store, stopping: Stopping) -> Result<(), Error> {
     let _metrics = StatusPage::serve_metrics(store.clone(), "0.0.0.0:7480".parse()?).await?;
     store.ready().await?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    axum::serve(TcpListener::bind("0.0.0.0:8080").await?, router(store))
-        .with_graceful_shutdown(async move { _ = terminate.recv().await })
-        .await?;
-    Ok(DD.stop().await?)
+    let server = axum::serve(TcpListener::bind("0.0.0.0:8080").await?, router(store));
+    Ok(server.with_graceful_shutdown(stopping).await?)
 }
 
 fn router(store: Store) -> Router {
