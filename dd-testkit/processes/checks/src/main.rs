@@ -10,6 +10,7 @@ mod deployments;
 mod documents;
 mod failover;
 mod ledger;
+mod manual;
 mod memory_limits;
 mod offline_list;
 mod recipes;

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 
-use super::documented;
 use super::queue::Queue;
 use super::sandbox::Sandbox;
+use crate::manual::documented;
 
 /// Starts Docker. There is no registry, so the base images are stand-ins: BusyBox with glibc, and a
 /// `cargo` that copies the binary under test. `/steps/src` gets a writable copy of the packaging.

@@ -5,9 +5,9 @@ use std::path::Path;
 use anyhow::Result;
 use dd_processes::cargo::Profile;
 
-use super::documented;
 use super::queue::Queue;
 use super::sandbox::Sandbox;
+use crate::manual::documented;
 
 /// Boots `n1` to `n3`, which see `/steps` as `/mnt`.
 const BOOT: &str = r#"

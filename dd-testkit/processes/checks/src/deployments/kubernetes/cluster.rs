@@ -1,6 +1,6 @@
 //! A one-machine Kubernetes with local volumes.
 
-/// Starts the cluster, after the images `dd-node` and `$kubectl` have been built.
+/// Starts the cluster, after the images `dd-node` and `$images` have been built.
 pub(super) const START: &str = r#"
 mkdir cni
 address=10.77.0.1
@@ -82,7 +82,7 @@ start kubelet --kubeconfig admin.conf --config kubelet.yaml --node-ip $address
 start kube-proxy --kubeconfig admin.conf --proxy-mode iptables --cluster-cidr 10.244.0.0/24 --oom-score-adj 0 \
     --conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
 start coredns -conf Corefile
-docker save dd-node alpine:3 $kubectl | ctr --address /run/k8s-containerd/socket --namespace k8s.io images import -
+docker save dd-node alpine:3 $images | ctr --address /run/k8s-containerd/socket --namespace k8s.io images import -
 
 # Stands in for a volume provisioner. A volume is never used twice.
 kubectl apply -f - <<END

@@ -1,12 +1,14 @@
 //! The Helm chart with its primary port, the scheduled backups and the alert rules.
 
 mod cluster;
+pub(super) mod service;
 
 use anyhow::Result;
 
+use super::docker;
 use super::queue::{FUNCTIONS, Queue};
 use super::sandbox::Sandbox;
-use super::{docker, documented};
+use crate::manual::documented;
 
 /// `change VALUES` upgrades the release, and `intact` checks that the first three pods have every
 /// write. `cli` uses a pod's ordinary port, and `crash POD…` kills the processes of pods at once.
@@ -76,8 +78,8 @@ start prometheus --config.file ~/prometheus.yml --storage.tsdb.path ~/tsdb --que
 pub(super) fn test(sandbox: &Sandbox) -> Result<()> {
     let step = |name, script: &str| step(sandbox, name, script);
     let images = format!(
-        "{}kubectl=$(grep -o '[^ ]*/kubectl:.*' src/dd-extension/packaging/kubernetes/backup.yaml)
-        image $kubectl -C /opt/k8s/bin kubectl
+        "{}images=$(grep -o '[^ ]*/kubectl:.*' src/dd-extension/packaging/kubernetes/backup.yaml)
+        image $images -C /opt/k8s/bin kubectl
         (cd src; {})",
         docker::START,
         deploying("docker build")?,

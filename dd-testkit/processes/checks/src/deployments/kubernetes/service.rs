@@ -1,0 +1,113 @@
+//! The `service` example with the manifests and commands of `docs/embedding.md`.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::cluster;
+use crate::deployments::docker;
+use crate::deployments::sandbox::Sandbox;
+use crate::manual::documented;
+
+/// `write` sends requests through the Service until `~/stop` exists, and notes each result.
+/// `settled COUNT [KIND]` waits until that many pods remain, each with that many members and with
+/// no problem but `KIND` and lag. `intact` ends the writes, and checks that none failed or is
+/// missing.
+const HELPERS: &str = r#"
+addresses() { kubectl get pod -l app=shop -o 'jsonpath={.items[*].status.podIP}'; }
+write() {
+    local url=$(kubectl get service shop -o 'jsonpath={.spec.clusterIP}')/hits
+    eventually "curl -f -m 2 $url"; rm -f ~/stop ~/stopped
+    setsid bash -c "until [ -e ~/stop ]; do curl -s -m 30 -X POST -w '%{http_code}\n' $url; sleep 0.05; done >> ~/replies; touch ~/stopped" \
+        < /dev/null > /dev/null 2>&1 &
+}
+has_members() {
+    [ $(kubectl get pod -l app=shop -o name | wc -l) = $1 ] && [ $(addresses | wc -w) = $1 ] || return
+    kubectl wait --for condition=Ready pod -l app=shop --timeout 1s || return
+    for address in $(addresses); do
+        curl -sf $address:7480/metrics > ~/metrics && grep -Fx "dd_members{state=\"up\"} $1" ~/metrics || return
+        if grep '^dd_problems.* [1-9]' ~/metrics | grep -Ev "\"(behind|${2:-none})\""; then return 1; fi
+    done
+}
+settled() { eventually "has_members $*"; }
+all_report() { for address in $(addresses); do curl -sf $address:7480/metrics | grep -Fx "$1" || return; done; }
+await_down() { eventually "all_report 'dd_members{state=\"down\"} $1'"; }
+intact() {
+    touch ~/stop; eventually '[ -e ~/stopped ]'
+    [ -s ~/replies ]; fails grep -vx 200 ~/replies
+    for address in $(addresses); do eventually "[ \$(curl -sf $address:8080/hits) = $(wc -l < ~/replies) ]"; done
+}
+bounds() { kubectl patch hpa shop --patch "{\"spec\": {\"minReplicas\": $1, \"maxReplicas\": $1}}"; }
+"#;
+
+/// Builds the image `shop`.
+const IMAGE: &str = r#"ldd shop | grep -o '\s/[^ ]*' | xargs -r cp -L --parents -t base
+tar -C base -c . -C /steps shop | docker import --change 'ENTRYPOINT ["/shop"]' - shop
+"#;
+
+/// Scales from 8 pods to 3 while no pod reaches another, so that five end without leaving.
+const LOSE_FIVE: &str = r#"bounds 8; settled 8
+iptables -I FORWARD -p udp --dport 7400 -j DROP
+bounds 3; eventually '[ $(kubectl get pod -l app=shop -o name | wc -l) = 3 ]'
+iptables -D FORWARD 1
+await_down 5
+eventually 'all_report "dd_problems{kind=\"cut_off\",severity=\"critical\"} 1"'"#;
+
+pub(in crate::deployments) fn test(sandbox: &Sandbox, program: &Path) -> Result<()> {
+    let step = |name, script: &str| sandbox.step(name, &format!("{HELPERS}{script}"));
+    let printed = |text| documented("embedding.md", text);
+    fs::copy(program, sandbox.steps_dir().join("shop"))?;
+    for (file, text) in [
+        ("services.yaml", "clusterIP: None"),
+        ("deployment.yaml", "kind: Deployment"),
+        ("stateful-set.yaml", "kind: StatefulSet"),
+        ("shop-admin.yaml", "metadata: {name: shop-admin}"),
+    ] {
+        fs::write(sandbox.steps_dir().join(file), printed(text)?)?;
+    }
+    let start = format!(
+        "{}{IMAGE}(cd src; {})
+        docker tag $(docker images dd-node --format '{{{{.ID}}}}') dd-node
+        images=shop{}",
+        docker::START,
+        documented("deploying.md", "docker build")?,
+        cluster::START,
+    );
+    sandbox.step("start Kubernetes", &start)?;
+    let remove = printed("dd-node remove")?;
+
+    let script = format!(
+        "{}\nkubectl apply -f services.yaml -f deployment.yaml; settled 3",
+        printed("create secret")?
+    );
+    step("apply the Deployment", &script)?;
+    // No metrics server runs, so the autoscaler only follows its bounds.
+    step(
+        "scale from 3 to 8 to 3 under requests",
+        "write; bounds 8; settled 8; bounds 3; settled 3; intact",
+    )?;
+    step(
+        "a rollout under requests",
+        "write; kubectl rollout restart deployment/shop
+        kubectl rollout status deployment/shop; settled 3; intact",
+    )?;
+    step(
+        "remove five lost pods of eight",
+        &format!("{LOSE_FIVE}\nwrite\n{remove}\nsettled 3 removed_member_awaited; intact"),
+    )?;
+
+    step(
+        "apply the StatefulSet",
+        "kubectl delete -f deployment.yaml; eventually '[ -z \"$(kubectl get pod -o name)\" ]'
+        rm ~/replies; kubectl apply -f stateful-set.yaml; settled 3",
+    )?;
+    let script = format!("write\n{}\nsettled 5; intact", printed("DD_NODE_NODES=5")?);
+    step("grow it under requests", &script)?;
+    let script = format!(
+        "write\n{}\nawait_down 2\n{remove}\n{}\nsettled 3 removed_member_awaited; intact",
+        printed("--replicas 3")?,
+        printed("DD_NODE_NODES=3")?,
+    );
+    step("shrink it under requests", &script)
+}
