@@ -3,12 +3,13 @@
 use std::io::Write;
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
 /// A network with one namespace and one address per host. Dropping it deletes the namespaces.
 pub struct Network {
-    /// Prefix of the namespace names, so that concurrent runs do not collide.
+    /// Prefix of the namespace names, so that concurrent networks do not collide.
     prefix: String,
     hosts: usize,
 }
@@ -46,7 +47,9 @@ fn enter(_: &str) -> Result<()> {
 impl Network {
     /// Creates a network of `hosts` hosts. Needs root.
     pub fn new(hosts: usize) -> Result<Self> {
-        let prefix = format!("dd{}", std::process::id());
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
+        let prefix = format!("dd{}-{number}", std::process::id());
         let network = Self { prefix, hosts };
         let hub = network.hub();
         ip(None, &format!("netns add {hub}\n"))?;
@@ -113,6 +116,19 @@ impl Network {
     pub fn cut(&self, at: usize, is_cut: bool) -> Result<()> {
         let state = if is_cut { "down" } else { "up" };
         ip(Some(&self.hub()), &format!("link set v{at} {state}\n"))
+    }
+
+    /// Limits the traffic to host `at` to `rate` bytes per second, or lifts that limit.
+    pub fn limit(&self, at: usize, rate: Option<u32>) -> Result<()> {
+        let queue = match rate {
+            Some(rate) => format!("tbf rate {rate}bps burst 16kb latency 100ms"),
+            None => "pfifo".to_owned(),
+        };
+        let words = format!("-netns {} qdisc replace dev v{at} root {queue}", self.hub());
+        let status = Command::new("tc").args(words.split(' ')).status();
+        let status = status.context("starting tc (from the iproute2 package)")?;
+        ensure!(status.success(), "tc {words} failed");
+        Ok(())
     }
 
     /// Silently drops all packets between the hosts `a` and `b`, or stops doing so.

@@ -1,0 +1,59 @@
+//! The Deployment's pods, while their number changes.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::pods::Pods;
+use super::{Programs, manifest};
+
+/// More pods than the 16 addresses that a search dials at once.
+const CROWD: usize = 17;
+/// Longer than the 10 s after which a majority of waiting nodes may bootstrap a cluster.
+const BOOTSTRAP_DELAY: Duration = Duration::from_secs(12);
+
+/// From 3 pods to 8 and back, no request fails and no write is lost. Pods that are stopped or
+/// killed while they load never become members.
+pub(super) fn cycle(programs: &Programs) -> Result<()> {
+    let mut pods = Pods::new(programs, manifest::deployment()?, 13)?;
+    pods.start(0..3)?;
+    pods.fill()?;
+    pods.under_load(|pods| {
+        pods.start_loading(3..8)?;
+        pods.await_members(3, 0)?;
+        (3..8).try_for_each(|host| pods.ensure_unready(host))?;
+        pods.stop(3..8)?;
+        pods.await_members(3, 0)?;
+
+        (3..8).try_for_each(|host| pods.network().limit(host, None))?;
+        pods.start(3..8)?;
+        pods.await_members(8, 0)?;
+        // No pod of the first three stays.
+        pods.stop_cleanly(0..5)?;
+        pods.await_members(3, 0)?;
+
+        pods.start_loading(8..13)?;
+        (8..13).try_for_each(|host| pods.ensure_unready(host))?;
+        pods.kill(8..13)?;
+        pods.await_members(3, 0)
+    })?;
+    pods.await_problems(&[])?;
+    pods.ensure_majority()
+}
+
+/// New pods start no cluster while the last of many addresses is silent, and log that address.
+pub(super) fn silent_address(programs: &Programs) -> Result<()> {
+    let mut pods = Pods::new(programs, manifest::deployment()?, CROWD)?;
+    let silent = pods.spare_host();
+    (0..=silent).try_for_each(|host| pods.seed_name.list(host, true))?;
+    pods.spawn(0..CROWD)?;
+    sleep(BOOTSTRAP_DELAY);
+    let address = format!("{}:7400", pods.network().address(silent));
+    (0..CROWD).try_for_each(|host| pods.await_log(host, &address))?;
+    (0..CROWD).try_for_each(|host| pods.ensure_unready(host))?;
+
+    pods.seed_name.list(silent, false)?;
+    pods.await_ready(0..CROWD)?;
+    pods.await_members(CROWD as u64, 0)
+}
