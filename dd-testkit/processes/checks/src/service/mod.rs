@@ -9,6 +9,7 @@ mod pods;
 mod polling;
 mod restarts;
 mod seed_name;
+pub(crate) mod switch;
 
 use std::path::PathBuf;
 use std::thread::scope;

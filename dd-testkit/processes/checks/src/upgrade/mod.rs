@@ -21,6 +21,7 @@ use dd_processes::LAST_RELEASE;
 use dd_processes::cargo::{Profile, build};
 use dd_processes::cluster::{Cluster, NODES, PollTimeout, Settings, fetch_json, info};
 
+use crate::service::{Programs, switch};
 use load::{Load, Ready, Tally, send};
 use workload::{CACHE_PREFIX, Kind, SHARED_COUNTER, SHORT_TTL_MS, Workload, Write};
 
@@ -46,6 +47,10 @@ pub(crate) struct Upgrade {
     /// Upgrade from this dd-node binary instead
     #[arg(long, value_name = "PATH", conflicts_with = "commit")]
     old: Option<PathBuf>,
+    /// First turn autoscaling on in a cluster of that commit's `service` example, and roll it back.
+    /// Needs root, and 0.1.7 or later
+    #[arg(long, conflicts_with = "old")]
+    service: bool,
     /// Build the nodes like the tests, instead of for release
     #[arg(long)]
     debug: bool,
@@ -105,6 +110,14 @@ impl Upgrade {
         } else {
             Profile::Release
         };
+        if self.service {
+            let old = release::with_service(&self.commit, profile)?;
+            let new = Programs {
+                service: build("service", profile)?,
+                node: build("dd-node", profile)?,
+            };
+            switch::on_and_off(&old, &new)?;
+        }
         let old = match &self.old {
             Some(old) => old.clone(),
             None => release::dd_node(&self.commit, profile)?,

@@ -1,4 +1,4 @@
-//! Builds the `dd-node` of an earlier commit.
+//! Builds the programs of an earlier commit.
 
 use std::fs;
 use std::path::PathBuf;
@@ -7,18 +7,38 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use dd_processes::cargo::{self, Profile, root};
 
+use crate::service::Programs;
+
 /// Returns the `dd-node` of `revision`, which is built once and then kept in `target/upgrade`.
 pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
+    let [node] = programs(revision, profile, [("--bin", "dd-node")])?;
+    Ok(node)
+}
+
+/// Like [`dd_node`], but the same build also yields the `service` example.
+pub(super) fn with_service(revision: &str, profile: Profile) -> Result<Programs> {
+    let targets = [("--bin", "dd-node"), ("--example", "service")];
+    let [node, service] = programs(revision, profile, targets)?;
+    Ok(Programs { service, node })
+}
+
+/// Returns the path of each of `targets`, which are Cargo's option for its kind, and its name.
+fn programs<const N: usize>(
+    revision: &str,
+    profile: Profile,
+    targets: [(&str, &str); N],
+) -> Result<[PathBuf; N]> {
     let commit = format!("{revision}^{{commit}}");
     let commit = output(Command::new("git").args(["rev-parse", "--verify", &commit]));
     let commit = commit.with_context(|| format!("finding {revision} in the Git history"))?;
     let cache = root().join("target/upgrade");
-    let program = cache.join(format!("dd-node-{commit}-{profile:?}").to_lowercase());
-    if program.exists() {
-        return Ok(program);
+    let cached = |name| cache.join(format!("{name}-{commit}-{profile:?}").to_lowercase());
+    let programs = targets.map(|(_, name)| cached(name));
+    if programs.iter().all(|program| program.exists()) {
+        return Ok(programs);
     }
 
-    eprintln!("Building the dd-node of {revision}.");
+    eprintln!("Building the programs of {revision}.");
     fs::create_dir_all(&cache).context("creating the cache directory")?;
     let source = tempfile::tempdir_in(&cache).context("creating a build directory")?;
     let (source, archive) = (source.path(), source.path().join("source.tar"));
@@ -35,7 +55,8 @@ pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
             .arg("-C")
             .arg(source),
     )?;
-    let mut build = profile.cargo(&["build", "--quiet", "--locked", "--bin", "dd-node"]);
+    let mut build = profile.cargo(&["build", "--quiet", "--locked"]);
+    build.args(targets.iter().flat_map(|(kind, name)| [kind, name]));
     // Every release has this binary in `dd-extension`, but not all have the `dd-node` package.
     build.args([
         "--workspace",
@@ -55,10 +76,13 @@ pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
     // wrapper does nothing, except to keep the old crates from replacing the current ones.
     build.env(cargo::WRAPPER, "env");
     let built = cargo::artifacts(&mut build).with_context(|| format!("building {revision}"))?;
-    let path = built.iter().rev().find_map(|of| of["executable"].as_str());
-    let path = path.context("cargo did not report the path of dd-node")?;
-    fs::rename(path, &program).context("moving dd-node to the cache")?;
-    Ok(program)
+    for (_, name) in targets {
+        let artifact = built.iter().rev().find(|it| it["target"]["name"] == name);
+        let path = artifact.and_then(|it| it["executable"].as_str());
+        let path = path.with_context(|| format!("cargo did not report the path of {name}"))?;
+        fs::rename(path, cached(name)).with_context(|| format!("moving {name} to the cache"))?;
+    }
+    Ok(programs)
 }
 
 /// Runs `command` in the workspace root, and returns its output.
