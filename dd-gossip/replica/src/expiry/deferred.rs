@@ -12,7 +12,8 @@ use dd_gossip_types::Time;
 use crate::core::Core;
 use crate::core::update_error::{UpdateError, check_prefix};
 use crate::expiry::Expiry;
-use crate::{MAX_FAMILIES, MAX_IDLE_FAMILIES};
+use crate::expiry::idle_timeouts::MAX_IDLE_FAMILIES;
+use crate::expiry::owned::MAX_FAMILIES;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deferred {
