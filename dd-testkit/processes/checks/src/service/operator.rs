@@ -23,7 +23,7 @@ const KUBECTL: &str = r#"kubectl() {
 
 /// Once most pods have vanished, the others have no majority until the manual's commands have run.
 pub(super) fn remove_lost_pods(programs: &Programs) -> Result<()> {
-    let mut pods = Pods::new(programs, manifest::deployment()?, 9)?;
+    let mut pods = Pods::new(programs, manifest::deployment()?, 8)?;
     pods.start(0..3)?;
     pods.start(3..8)?;
     pods.await_members(8, 0)?;
@@ -31,8 +31,8 @@ pub(super) fn remove_lost_pods(programs: &Programs) -> Result<()> {
     pods.under_load(|pods| {
         pods.await_members(3, 5)?;
         pods.await_problems(&["cut_off"])?;
-        // A replacement serves, but does not bring the majority back.
-        pods.start([8])?;
+        // A replacement serves, but does not bring the majority back. It has a lost pod's address.
+        pods.start([0])?;
         pods.await_members(4, 5)?;
         remove_members(pods)?;
         pods.await_members(4, 0)
