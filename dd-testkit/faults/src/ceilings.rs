@@ -33,7 +33,7 @@ fn in_storms(excuse: Excuse, kind: SwarmKind) -> f64 {
         ("the read replica's source is down", SwarmKind::Quic) => 50.0,
         ("the network has had a fault", SwarmKind::Scaling) => 42.0,
         ("half of the voters may have vanished", SwarmKind::Scaling) => 21.0,
-        ("all pods that had the data were lost", SwarmKind::Scaling) => 13.0,
+        ("all pods that had the data were lost", SwarmKind::Scaling) => 18.0,
         ("pods that held the write were lost before it had spread", SwarmKind::Scaling) => 9.0,
         ("a pod that may have been the leader was killed", SwarmKind::Scaling) => 6.0,
         ("fewer pods serve than the minimum", SwarmKind::Scaling) => 5.0,

@@ -14,7 +14,9 @@ const ITEMS: Key<GSet<u64>> = Key::new("items");
 /// Writes `item` on `pod`, and returns whether a majority confirms it within a second.
 async fn confirms(fleet: &Fleet, pod: usize, item: u64) -> bool {
     let write = async |store: &Store| {
-        store.update(&ITEMS, |it| it.insert(&item)).unwrap();
+        store
+            .update(&ITEMS, |it| it.insert(&item))
+            .expect("the pod serves");
         let confirmed = store.confirmed(Consistency::majority());
         timeout(Duration::from_secs(1), confirmed).await == Ok(Ok(()))
     };
@@ -28,7 +30,7 @@ async fn misses(fleet: &Fleet, pod: usize, item: u64) -> bool {
             Duration::from_secs(1),
             store.refreshed(Consistency::majority()),
         );
-        refreshed.await == Ok(Ok(())) && !store.read(&ITEMS, |it| it.contains(&item)).unwrap()
+        refreshed.await == Ok(Ok(())) && store.read(&ITEMS, |it| it.contains(&item)) == Ok(false)
     };
     fleet.with_store(pod, read).await
 }
