@@ -40,6 +40,7 @@ async fn unsafe_and_untested_settings_are_refused() {
     let all = addresses::<3>();
     let folder = tempfile::tempdir().unwrap();
     let base = || config(0, &all);
+    let without_seeds = joining::config("p0", all[0], &[]).nodes(3).autoscale();
     let is_refusal = |error: JoinError, cause: &str| {
         let text = error.to_string();
         assert!(text.contains("autoscale") && text.contains(cause), "{text}");
@@ -49,7 +50,7 @@ async fn unsafe_and_untested_settings_are_refused() {
         (base().nodes(2), "at least 3"),
         (base().region("eu".parse().unwrap()), "region"),
         (base().over(PacketLink::new("a").0), "link"),
-        (base().peer("b", "127.0.0.1:1"), "static peers"),
+        (without_seeds.peer("b", "127.0.0.1:1"), "static peers"),
     ] {
         is_refusal(config.validate().unwrap_err(), cause);
         is_refusal(Cluster::join_or_bootstrap(config).await.unwrap_err(), cause);
