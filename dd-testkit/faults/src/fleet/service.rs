@@ -244,7 +244,8 @@ impl Fleet {
         };
         let since = self.now().saturating_sub(MAX_LEADER_GAP);
         let excuse = self.obstacle_to_leader(since);
-        (self.journal).expect_unless(excuse, led_at >= since, NO_LEADER, led_at);
+        let example = format_args!("last confirmed at {led_at:?}");
+        (self.journal).expect_unless(excuse, led_at >= since, NO_LEADER, example);
     }
 
     /// Checks that `pod`, which lacks the data, has created no event if it is autoscaled.
