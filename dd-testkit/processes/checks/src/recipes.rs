@@ -41,7 +41,11 @@ pub(crate) struct Recipes {}
 impl Recipes {
     pub(crate) fn run(&self) -> Result<()> {
         let probe = in_namespaces()
-            .args(["sh", "-c", "zsh -c true && command -v script redis-cli"])
+            .args([
+                "sh",
+                "-c",
+                "zsh -c true && command -v script && command -v redis-cli",
+            ])
             .output();
         if !probe.is_ok_and(|output| output.status.success()) {
             return skip("the recipes", "they need root on Linux, zsh and redis-cli");
