@@ -35,31 +35,46 @@ async fn misses(fleet: &Fleet, pod: usize, item: u64) -> bool {
     fleet.with_store(pod, read).await
 }
 
-/// Two of five pods leave over slow links. Meanwhile a write reaches only them and one other.
-#[test]
-fn a_write_that_leaving_pods_have_acknowledged_is_not_missed() {
+/// Some pods leave over slow links. Meanwhile a write reaches only them and the fewest others that
+/// make a majority with them.
+fn check_write_during_departure(holders: usize, leaving: usize, behind: usize) {
+    let (leaving, size) = (holders..holders + leaving, holders + leaving + behind);
+    let behind = Vec::from_iter(leaving.end..size);
     // The write comes during the first check of the leaving pods, or during their last.
     for millis in [100, 600] {
         run(1, async |fleet| {
-            grow_to(fleet, 5).await;
-            let (leaving, behind) = ([1, 2], [3, 4]);
-            for (a, b) in leaving.into_iter().flat_map(|a| behind.map(|b| (a, b))) {
-                fleet.delay(a, b, Duration::from_millis(200));
-                fleet.delay(b, a, Duration::from_millis(200));
+            grow_to(fleet, size).await;
+            for a in leaving.clone() {
+                for &b in &behind {
+                    fleet.delay(a, b, Duration::from_millis(200));
+                    fleet.delay(b, a, Duration::from_millis(200));
+                }
             }
-            fleet.stop(&leaving);
+            fleet.stop(&Vec::from_iter(leaving.clone()));
             sleep(Duration::from_millis(millis)).await;
             fleet.starve(&behind);
             let is_confirmed = confirms(fleet, 0, 1).await;
             assert!(is_confirmed || millis > 100, "they still count at first");
-            // The pod that stays and has the write answers last.
-            fleet.delay(0, 3, Duration::from_millis(300));
+            // The pods that stay and have the write answer last.
+            for holder in 0..holders {
+                fleet.delay(holder, behind[0], Duration::from_millis(300));
+            }
             for _ in 0..3 {
                 fleet.wait(1).await;
-                assert!(!(is_confirmed && misses(fleet, 3, 1).await));
+                assert!(!(is_confirmed && misses(fleet, behind[0], 1).await));
             }
         });
     }
+}
+
+#[test]
+fn a_write_that_leaving_pods_have_acknowledged_is_not_missed() {
+    check_write_during_departure(1, 2, 2);
+}
+
+#[test]
+fn a_write_is_not_missed_when_five_of_its_seven_holders_leave() {
+    check_write_during_departure(2, 5, 5);
 }
 
 /// Documents the limit under "Membership changes" in `docs/failures.md`.
