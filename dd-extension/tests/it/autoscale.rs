@@ -4,13 +4,13 @@ use std::net::{SocketAddr, UdpSocket};
 
 use dd_extension::transport::PacketLink;
 use dd_extension::types::PnCounter;
-use dd_extension::{Cluster, ClusterConfig, JoinError, Key, MemberState, StoreConfig};
+use dd_extension::{Cluster, ClusterConfig, Identity, JoinError, Key, MemberState, StoreConfig};
 use dd_testkit::free_address;
 use futures::future::join_all;
 use tokio::sync::watch;
 
 use crate::joining;
-use crate::node::{Node, soon, until};
+use crate::node::{Node, cluster_id, id, soon, until};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 
@@ -79,6 +79,20 @@ mod slow {
         let last = start(config(3, &all)).await;
         let _first = first.await.unwrap();
         until(|| members(&last) == 4).await;
+    }
+
+    #[tokio::test]
+    async fn a_pod_with_the_wrong_secret_says_that_it_is_refused() {
+        let all = addresses::<4>();
+        let _pods = join_all([0, 1, 2].map(|pod| start(config(pod, &all[..3])))).await;
+        let identity = Identity::dev(&cluster_id(), &id("p3"), "another secret").unwrap();
+        let (progress, mut waiting) = watch::channel(String::new());
+        let config = config(3, &all).identity(identity).tell_waiting(progress);
+        let joining = tokio::spawn(Cluster::join_or_bootstrap(config));
+        let text = soon(waiting.wait_for(|text| text.contains("don't answer"))).await;
+        let text = text.unwrap().clone();
+        assert!(text.contains("certificate"), "{text}");
+        assert!(!joining.is_finished());
     }
 
     #[tokio::test]
