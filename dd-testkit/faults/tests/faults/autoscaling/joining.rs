@@ -153,3 +153,40 @@ fn five_of_twelve_killed_pods_are_removed() {
         fleet.kill(&[0, 3, 5, 7, 11], 0);
     });
 }
+
+#[test]
+fn a_pod_that_alone_lists_a_dead_one_becomes_ready() {
+    run(1, async |fleet| {
+        let new = start_waiting(fleet, 2).await;
+        fleet.cut_off(&new, 0);
+        // They get no turn, and announce themselves to each other.
+        assert!(
+            fleet
+                .within(8, async || fleet.member_count(new[1]) == 5)
+                .await
+        );
+        fleet.kill(&new[..1], 0);
+        fleet.heal();
+        assert!(fleet.all_serve_within(40).await);
+        assert_eq!(fleet.member_count(0), 4);
+    });
+}
+
+#[test]
+fn pods_keep_waiting_for_their_turns_while_others_join() {
+    run(1, async |fleet| {
+        // Over these links, the turns take 25 s in all.
+        for new in fleet.start(17, Load::Fast) {
+            for other in 0..new {
+                fleet.delay(new, other, Duration::from_millis(250));
+                fleet.delay(other, new, Duration::from_millis(250));
+            }
+        }
+        let mut members = 3;
+        while !fleet.all_serve_within(1).await {
+            let before = std::mem::replace(&mut members, fleet.member_count(0));
+            assert!(members <= before + 1, "{before} members became {members}");
+        }
+        fleet.scale_to(3, Load::Fast);
+    });
+}

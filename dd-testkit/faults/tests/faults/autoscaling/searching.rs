@@ -142,3 +142,27 @@ fn loading_pods_whose_members_have_left_form_at_most_one_cluster() {
         assert_none_serves(fleet, &new);
     });
 }
+
+#[test]
+fn a_restarted_pod_that_searches_again_does_not_stop_as_if_nobody_listed_it() {
+    run(1, async |fleet| {
+        let restarted = fleet.restart(2, Load::Slow);
+        assert!(
+            fleet
+                .within(10, async || fleet.member_count(restarted) == 3)
+                .await
+        );
+        fleet.cut_off(&[restarted], 0);
+        assert!(
+            fleet
+                .within(40, async || fleet.member_count(restarted) == 1)
+                .await
+        );
+        fleet.stop(&[restarted]);
+        fleet.wait(1).await;
+        fleet.heal();
+        fleet.stopped().await;
+        fleet.wait(2).await;
+        assert_eq!(fleet.member_count(0), 2, "it has not left");
+    });
+}
