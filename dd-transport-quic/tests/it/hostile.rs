@@ -99,7 +99,7 @@ async fn an_aborted_stream_is_a_violation() {
 }
 
 #[tokio::test]
-async fn a_silent_peer_times_out() {
+async fn a_silent_peer_times_out_and_is_not_reported_as_refused() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut config = config();
     // This also limits the TLS handshake, which has to succeed.
@@ -108,11 +108,14 @@ async fn a_silent_peer_times_out() {
     let rogue = Rogue::issued(&authority, "b");
     let connection = rogue.connect(a.address(), "a.shop.dd").await;
     assert_eq!(crate::rogue::closed(&connection).await.0, SLOW);
-    let (whom, reason) = a.refused().await;
-    assert!(
-        whom.starts_with("b at ") && reason.contains("greeting timed out"),
-        "{whom}: {reason}"
-    );
+    // The same goes for a peer that gives up waiting for us.
+    let connection = rogue.connect(a.address(), "a.shop.dd").await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    connection.close(SLOW.into(), b"the greeting timed out");
+
+    let hello = hello("b", "shop", 1, (0, 0));
+    let _link = rogue.greet(a.address(), "a.shop.dd", &hello).await;
+    a.connected("b").await;
 }
 
 #[tokio::test]
