@@ -1,5 +1,5 @@
 //! Checks the seeds of an autoscaled node while it looks for its cluster, and tells the operator what
-//! keeps it from bootstrapping one.
+//! keeps it from bootstrapping one. After the join, one more check shows whether the seeds list it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,6 +12,8 @@ use tokio::time::{Instant, Sleep, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long an obstacle must last before it is logged, and how often that is repeated.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How long after its join a node expects its seeds to list it. DNS caches answers for up to 30 s.
+const LISTING_DELAY: Duration = Duration::from_secs(40);
 /// Maximum number of addresses in a message.
 const MAX_LISTED: usize = 16;
 
@@ -54,6 +56,30 @@ impl SeedChecks {
             None => self.logged_at = now,
         }
         Poll::Ready(check.is_complete())
+    }
+}
+
+/// The check of a node that has joined. A bootstrap only looks for members among the seeds, so the
+/// listed nodes would start a second cluster beside those that are not listed.
+pub(crate) struct ListingCheck(Pin<Box<Sleep>>);
+
+impl ListingCheck {
+    pub(crate) fn new() -> Self {
+        Self(Box::pin(sleep(LISTING_DELAY)))
+    }
+
+    /// Warns if the seeds don't list `node`.
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: &NodeId,
+        transport: &mut dyn Transport,
+    ) -> Poll<()> {
+        ready!(self.0.as_mut().poll(cx));
+        if !ready!(transport.poll_seed_check(cx)).lists_this_node {
+            log!(warn, %node, "the seeds don't list this node, so the listed ones could start a second cluster after a restart. List every node in the seeds, or use a headless service with `publishNotReadyAddresses`");
+        }
+        Poll::Ready(())
     }
 }
 

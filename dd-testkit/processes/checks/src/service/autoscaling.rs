@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::pods::Pods;
 use super::{Programs, manifest};
@@ -12,6 +12,8 @@ use super::{Programs, manifest};
 const CROWD: usize = 17;
 /// Longer than the 10 s after which a majority of waiting nodes may bootstrap a cluster.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(12);
+/// Time after its join at which a pod checks that its seeds list it.
+const LISTING_DELAY: Duration = Duration::from_secs(40);
 
 /// From 3 pods to 8 and back, no request fails and no write is lost. Pods that are stopped or
 /// killed while they load never become members.
@@ -56,4 +58,18 @@ pub(super) fn silent_address(programs: &Programs) -> Result<()> {
     pods.seed_name.list(silent, false)?;
     pods.await_ready(0..CROWD)?;
     pods.await_members(CROWD as u64, 0)
+}
+
+/// A pod that has joined warns if its seeds don't list it, and the others don't.
+pub(super) fn unlisted_pod(programs: &Programs) -> Result<()> {
+    let mut pods = Pods::new(programs, manifest::deployment()?, 4)?;
+    pods.start(0..4)?;
+    pods.seed_name.list(3, false)?;
+    sleep(LISTING_DELAY);
+    let warning = "could start a second cluster";
+    pods.await_log(3, warning)?;
+    for host in 0..3 {
+        ensure!(!pods.log(host)?.contains(warning), "{}", pods.log(host)?);
+    }
+    Ok(())
 }

@@ -54,6 +54,7 @@ const GROUPS: &[&[Scenario]] = &[
         ("an autoscaling cycle", autoscaling::cycle),
         ("the remedy for lost pods", operator::remove_lost_pods),
         ("resizing by hand", operator::resize),
+        ("a pod that its seeds omit", autoscaling::unlisted_pod),
     ],
     &[("a silent seed address", autoscaling::silent_address)],
 ];
