@@ -281,6 +281,33 @@ const MANY: [&str; 16] = [
 ];
 
 #[test]
+fn a_quiet_mesh_soon_knows_that_all_have_the_last_change() {
+    let mut net = Net::mesh(&MANY);
+    net.run_millis(60_000);
+    insert(&mut net, "a", "key", "x");
+    net.run_millis(60_000);
+    for name in MANY {
+        let peers = net[name].status().peers;
+        assert!(peers.iter().all(|peer| peer.unconfirmed == 0), "{name}");
+    }
+}
+
+#[test]
+fn a_peer_that_never_confirms_does_not_take_all_comparisons() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    net.run_millis(60_000);
+    net.pause_link("a", "c");
+    net.pause_link("b", "c");
+    insert(&mut net, "a", "key", "x");
+    net.run_millis(60_000);
+    let since = net.sent.len();
+    net.run_millis(120_000);
+    let mut digests =
+        (net.sent[since..].iter()).filter(|it| craft::kind(&it.frame) == craft::DIGEST);
+    assert!(digests.any(|sent| sent.from.as_str() == "a" && sent.to.as_str() == "b"));
+}
+
+#[test]
 fn change_in_a_large_mesh_triggers_few_comparisons() {
     let mut net = Net::mesh(&MANY);
     net.run_millis(60_000);

@@ -14,6 +14,8 @@ pub(crate) struct ContextComparison {
     pub(crate) unreported: VecDeque<Context>,
     /// The last context hash that we sent to the peer, and the context that it was computed from.
     pub(crate) digest: Option<(u128, Context)>,
+    /// The hash in our last digest, which is kept after the reply.
+    pub(crate) sent_hash: u128,
     /// Our latest query for the peer's context. `request_count` counts the queries.
     pub(crate) request: Option<ContextRequest>,
     pub(crate) request_count: u64,

@@ -30,12 +30,9 @@ impl Pods {
     }
 
     /// Waits until every ready pod reports a problem of each of `kinds`, and of no other kind.
-    ///
-    /// This ignores the note `behind`, which can outlast the last write by a minute.
     pub(super) fn await_problems(&self, kinds: &[&str]) -> Result<()> {
         self.await_all(|host| {
-            let mut problems = self.client.series(host, "dd_problems")?;
-            problems.retain(|(labels, _)| !labels.contains(r#"kind="behind""#));
+            let problems = self.client.series(host, "dd_problems")?;
             let has = |kind| problems.iter().any(|(labels, _)| labels.contains(kind));
             let is_right = problems.len() == kinds.len() && kinds.iter().copied().all(has);
             Ok((!is_right).then(|| format!("reports {problems:?}, not {kinds:?}")))
