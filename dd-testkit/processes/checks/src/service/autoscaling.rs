@@ -37,7 +37,10 @@ pub(super) fn cycle(programs: &Programs) -> Result<()> {
 
         pods.start_loading(8..13)?;
         (8..13).try_for_each(|host| pods.ensure_unready(host))?;
+        pods.start([0])?;
         pods.kill(8..13)?;
+        // Their connections are still open, so this stop waits for the transport's close timeout.
+        pods.stop([5])?;
         pods.await_members(3, 0)
     })?;
     pods.await_problems(&[])?;

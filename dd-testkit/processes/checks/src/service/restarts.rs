@@ -99,8 +99,6 @@ pub(super) fn before_readiness(programs: &Programs) -> Result<()> {
         pods.await_members(6, 0)?;
         (3..6).try_for_each(|host| pods.ensure_unready(host))?;
         (3..6).try_for_each(|host| pods.signal(host, "TERM"))?;
-        // These pods are members, so their stops need replies, which would queue behind the data.
-        (3..6).try_for_each(|host| pods.network().limit(host, None))?;
         for host in 3..6 {
             ensure!(pods.await_exit(host)?.success(), "{}", pods.log(host)?);
         }

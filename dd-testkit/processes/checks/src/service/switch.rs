@@ -6,9 +6,8 @@ use anyhow::{Context, Result};
 use super::pods::Pods;
 use super::{Programs, manifest};
 
-/// Three pods, and four more for each rollout. No address is used twice, because a pod that is
-/// dialled under the name of its predecessor reports `refused`.
-const HOSTS: usize = 11;
+/// Three pods, and four more for the first rollout. The second reuses the addresses of earlier pods.
+const HOSTS: usize = 7;
 
 /// Rolls out `new` with `AUTOSCALE` and then `old` without it, under writes.
 pub(crate) fn on_and_off(old: &Programs, new: &Programs) -> Result<()> {
@@ -27,9 +26,9 @@ pub(crate) fn on_and_off(old: &Programs, new: &Programs) -> Result<()> {
 
     pods.under_load(|pods| {
         // This pod still autoscales, and ends up joining members of the old release.
-        pods.start_loading([7])?;
+        pods.start_loading([0])?;
         (pods.programs, pods.variables) = (old.clone(), manifest::fixed_deployment()?);
-        roll_out(pods, 7)
+        roll_out(pods, 0)
     })
     .context("rolling autoscaling back")?;
     pods.await_problems(&[])?;
