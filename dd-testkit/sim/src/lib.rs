@@ -17,4 +17,4 @@ pub mod oracle;
 pub mod sim;
 mod trace;
 
-pub use measure::{costs, partition, readers, regions, sites, wide};
+pub use measure::{costs, fleet, partition, readers, regions, sites, wide};

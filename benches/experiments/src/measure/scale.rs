@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
+use dd_sim::fleet::{self, Load};
 use dd_sim::{readers, regions, wide};
 
 use super::report::{About, Column, Output, Report, cells, number, text};
@@ -14,6 +15,8 @@ const COLUMNS: [Column; 3] = [text("of", 68), number("measured", "", 2), text("u
 const DELAYS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(150));
 /// Number of members that feed the read replicas.
 const MEMBERS: usize = 5;
+/// Size of the fleet with which the large one is compared.
+const FEW_PODS: usize = 10;
 
 /// Simulate large clusters in virtual time
 ///
@@ -21,7 +24,7 @@ const MEMBERS: usize = 5;
 /// and to all regions, and the catch-up traffic of a partitioned region.
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
-    /// Number of members. The test in which all members write uses a fifth as many nodes, the
+    /// Number of members. The tests in which all members write use a fifth as many nodes, the
     /// region test twice as many, and the read replica test ten times as many
     #[arg(long, default_value_t = 500)]
     nodes: usize,
@@ -98,6 +101,15 @@ impl Scale {
             ),
         ] {
             report.row(cells![of, measured, unit])?;
+        }
+        for (load, name) in [(Load::Sessions, "sessions"), (Load::OwnKeys, "own keys")] {
+            for pods in [FEW_PODS, nodes / 5] {
+                let costs = fleet::write(load, pods).map_err(failed)?;
+                let of = format!("{pods} pods write {name}: sent per delivered write");
+                report.row(cells![of, costs.bytes, "B"])?;
+                let micros = costs.work.as_secs_f64() * 1e6;
+                report.row(cells!["processing time per delivered write", micros, "µs"])?;
+            }
         }
         let read = readers::spread(MEMBERS, of_readers, 5, DELAYS).map_err(failed)?;
         let of = format!("{MEMBERS} writers, {of_readers} read replicas: latency to all, p99");

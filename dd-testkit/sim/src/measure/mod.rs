@@ -3,6 +3,7 @@
 mod bottleneck;
 pub mod costs;
 pub(crate) mod distant;
+pub mod fleet;
 pub mod partition;
 pub mod readers;
 pub mod regions;

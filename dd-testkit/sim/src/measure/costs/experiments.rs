@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::measure::costs::{Figures, Options};
+use crate::measure::fleet::{self, Load};
 use crate::measure::partition::PartitionedPair;
 use crate::measure::{readers, regions, wide};
 
@@ -11,6 +12,8 @@ pub(super) fn measure(kind: &str, words: &[&str]) -> Result<Option<Figures>, Str
     let figures = match kind {
         "partition" => partition(&Options::parse(&[("keys", 100_000)], words)?)?,
         "wide" => wide(&Options::parse(&[("nodes", 30)], words)?)?,
+        "sessions" => fleet(Load::Sessions, &Options::parse(&[("pods", 10)], words)?)?,
+        "own-keys" => fleet(Load::OwnKeys, &Options::parse(&[("pods", 10)], words)?)?,
         "readers" => readers(&Options::parse(&[("members", 4), ("readers", 20)], words)?)?,
         "regions" => regions(&Options::parse(&[("nodes", 9), ("regions", 3)], words)?)?,
         "cutoff" => cutoff(&Options::parse(&[("minutes", 60)], words)?)?,
@@ -42,6 +45,15 @@ fn wide(options: &Options) -> Measured {
         ("start_B", started.bytes as u64),
         ("join_B", started.joined_bytes as u64),
         ("majority_B", wide::write(nodes, 1, 1)?.confirmed),
+    ])
+}
+
+/// The bytes and frames for one write that reaches one other pod, while all pods write.
+fn fleet(load: Load, options: &Options) -> Measured {
+    let costs = fleet::write(load, options["pods"] as usize)?;
+    Ok(vec![
+        ("write_B", costs.bytes as u64),
+        ("frames_percent", (costs.frames * 100.0) as u64),
     ])
 }
 
