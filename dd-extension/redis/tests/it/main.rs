@@ -32,6 +32,7 @@ mod monitor;
 mod moving_scans;
 mod pair;
 mod random_picks;
+mod removal_order;
 mod replies;
 mod rewrite;
 mod scripts;
