@@ -27,11 +27,24 @@ type List<T> = SmallVec<[T; 3]>;
 #[derive(Clone, Default)]
 pub(super) struct Origins(Option<Arc<Lists>>);
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 struct Lists {
     ids: Ids,
     /// The sequence numbers seen from each origin, in the same order as `ids`.
     seqs: List<Seqs>,
+}
+
+impl Clone for Lists {
+    fn clone(&self) -> Self {
+        Self {
+            ids: self.ids.clone(),
+            // `SmallVec` clones item by item, and checks its capacity each time.
+            seqs: match self.seqs.len() > SHARING_THRESHOLD {
+                true => self.seqs.to_vec().into(),
+                false => self.seqs.clone(),
+            },
+        }
+    }
 }
 
 enum Ids {

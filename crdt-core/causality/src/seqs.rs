@@ -96,6 +96,7 @@ impl Seqs {
 
     /// Returns the end of the contiguous range that starts at 1, or 0 if the set does not contain
     /// 1.
+    #[inline]
     pub fn prefix(&self) -> u64 {
         self.prefix
     }
@@ -169,6 +170,9 @@ impl Seqs {
         debug_assert!(first > 0 && first <= last);
         if first <= self.prefix + 1 {
             self.prefix = self.prefix.max(last);
+            if self.ranges.0.is_none() {
+                return;
+            }
         } else {
             let from = self.ranges.partition_point(|r| r.1 + 1 < first);
             let to = self.ranges.partition_point(|r| r.0 <= last + 1);
@@ -242,6 +246,12 @@ impl Seqs {
         if self.ranges.0.is_none() {
             return self.prefix <= other.prefix;
         }
+        self.are_ranges_in(other)
+    }
+
+    /// Kept apart, so that the common case is inlined into loops over all origins.
+    #[inline(never)]
+    fn are_ranges_in(&self, other: &Self) -> bool {
         self.without(other).next().is_none()
     }
 
@@ -286,6 +296,7 @@ impl Seqs {
     }
 
     /// Writes the canonical encoding to `w`.
+    #[inline]
     pub fn encode(&self, w: &mut Writer) {
         w.varint(self.prefix);
         w.count(self.ranges.len());
