@@ -67,6 +67,8 @@ pub(super) struct RosterSync {
     pending_comparisons: BTreeSet<NodeId>,
     /// How many of our requests each node has not answered with `COMPLETE` yet.
     pub(super) unanswered: BTreeMap<NodeId, usize>,
+    /// How many of those were made for a roster that we have since forgotten.
+    discarded: BTreeMap<NodeId, usize>,
     pub(super) next_comparison: Option<Time>,
     /// Rate limiter for comparisons with newly connected nodes: the start of the current interval,
     /// and the number of comparisons in it.
@@ -84,6 +86,7 @@ impl RosterSync {
             legacy_peers: BTreeSet::new(),
             pending_comparisons: BTreeSet::new(),
             unanswered: BTreeMap::new(),
+            discarded: BTreeMap::new(),
             next_comparison: None,
             recent_comparisons: (Time::ZERO, 0),
             unsent_entries: BTreeMap::new(),
@@ -98,7 +101,14 @@ impl RosterSync {
         self.legacy_peers.remove(node);
         self.pending_comparisons.remove(node);
         self.unanswered.remove(node);
+        self.discarded.remove(node);
         self.unsent_entries.remove(node);
+    }
+
+    /// Makes the open comparisons not count as a join, because they omit the entries that we had.
+    pub(super) fn discard_comparisons(&mut self) {
+        self.pending_comparisons.clear();
+        self.discarded.clone_from(&self.unanswered);
     }
 }
 
@@ -357,7 +367,13 @@ impl Swim {
         let mut r = Reader::new(bytes);
         let joined = r.byte()? != 0;
         r.finish()?;
-        let was_requested = self.sync.pending_comparisons.remove(from);
+        let was_requested = match self.sync.discarded.get_mut(from) {
+            Some(count @ 1..) => {
+                *count -= 1;
+                false
+            }
+            _ => self.sync.pending_comparisons.remove(from),
+        };
         if was_requested && (joined || !holds!("newcomers-do-not-join-each-other")) {
             self.join_as(Phase::Joined);
         }

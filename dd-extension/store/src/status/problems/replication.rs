@@ -67,7 +67,7 @@ impl Diagnosis<'_> {
             let remedy = match &status.transport_health.bootstrap_obstacle {
                 Some(obstacle) => format!("It can't bootstrap a new one, because {obstacle}"),
                 None if status.is_autoscaled => {
-                    "It has lost its members while it was loading, and \
+                    "It is looking for its members again. If none is left, it \
                     bootstraps a new cluster once the minimum number of nodes is running"
                         .to_owned()
                 }
