@@ -68,15 +68,22 @@ impl ListingCheck {
         Self(Box::pin(sleep(LISTING_DELAY)))
     }
 
-    /// Warns if the seeds don't list `node`.
+    /// Warns if the seeds don't list `node`. Tries again later while one can't be resolved.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
         node: &NodeId,
         transport: &mut dyn Transport,
     ) -> Poll<()> {
-        ready!(self.0.as_mut().poll(cx));
-        if !ready!(transport.poll_seed_check(cx)).lists_this_node {
+        let check = loop {
+            ready!(self.0.as_mut().poll(cx));
+            let check = ready!(transport.poll_seed_check(cx));
+            if check.lists_this_node || !check.has_failed_lookup {
+                break check;
+            }
+            self.0.as_mut().reset(Instant::now() + LISTING_DELAY);
+        };
+        if !check.lists_this_node {
             log!(warn, %node, "the seeds don't list this node, so the listed ones could start a second cluster after a restart. List every node in the seeds, or use a headless service with `publishNotReadyAddresses`");
         }
         Poll::Ready(())

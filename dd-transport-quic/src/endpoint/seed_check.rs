@@ -76,6 +76,7 @@ impl SeedChecker {
         for lookup in lookups {
             let addresses = lookup.unwrap_or_else(|seed| {
                 check.silent.push(format!("{seed} (not resolved)"));
+                check.has_failed_lookup = true;
                 Vec::new()
             });
             for address in addresses {

@@ -150,9 +150,11 @@ impl Transport for PodTransport {
         let mut silent = Vec::from_iter(listed.iter().filter(is_silent).map(NodeId::to_string));
         silent.extend(listed.is_empty().then(|| SERVICE.to_owned()));
         let lists_this_node = listed.contains(&self.pod);
+        let has_failed_lookup = listed.is_empty();
         self.dial(listed);
         Poll::Ready(SeedCheck {
             silent,
+            has_failed_lookup,
             lists_this_node,
         })
     }
