@@ -128,7 +128,7 @@ fn check_history(seed: u64, edit: Edit) {
     let old_disk = net["d"].state();
     for turn in 0..2 + rng.below(2) {
         // A node that writes again sends its own floor, which would hide a missing one.
-        let node = ["a", "b"][seed as usize % 2 ^ usize::from(turn == 0)];
+        let node = ["a", "b"][(seed as usize % 2) ^ usize::from(turn == 0)];
         for filler in 0..12 {
             let key = format!("{turn}:{filler}");
             net.write::<OrSet<String>>(node, &key, |it| _ = it.insert(&"y".repeat(100)));
@@ -216,7 +216,7 @@ fn removals_in_registers_and_lists_keep_their_order() {
     });
     check(SEEDS, |net, node, rng| {
         net.write::<List<u64>>(node, KEY, |it| match rng.below(2) {
-            0 => _ = it.push_back(&small(rng, 6)),
+            0 => it.push_back(&small(rng, 6)),
             _ => _ = it.pop_front(),
         });
     });
