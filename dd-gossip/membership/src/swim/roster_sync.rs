@@ -167,15 +167,20 @@ impl Swim {
                 })
             })
             .collect();
-        for part in roster::messages(&updates) {
+        let has_joined = self.has_joined() && self.passes_on_roster();
+        self.send_updates(if has_joined { ROSTER } else { NEWCOMER }, &updates, peer);
+        self.send_member_regions(peer, &updates);
+        self.send_ages(peer, updates);
+    }
+
+    /// Sends `updates` to `peer`, in as many messages of `kind` as they need.
+    pub(super) fn send_updates(&mut self, kind: u8, updates: &[RosterUpdate], peer: &NodeId) {
+        for part in roster::messages(updates) {
             let mut w = Writer::new();
-            let has_joined = self.has_joined() && self.passes_on_roster();
-            w.byte(if has_joined { ROSTER } else { NEWCOMER });
+            w.byte(kind);
             roster::encode(part, &mut w);
             self.send(peer, w);
         }
-        self.send_member_regions(peer, &updates);
-        self.send_ages(peer, updates);
     }
 
     fn send_complete(&mut self, to: &NodeId) {

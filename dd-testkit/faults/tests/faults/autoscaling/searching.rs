@@ -119,6 +119,13 @@ fn a_new_cluster_deletes_the_owned_keys_of_the_one_that_died() {
     });
 }
 
+/// The pod that brings the keys along stops before it is admitted.
+#[test]
+fn a_new_cluster_deletes_the_owned_keys_that_a_loading_pod_has_left() {
+    let skipped = [0, 3, 5, 6].into();
+    Fleet::run_seed(5272, Scaling::Autoscale, &skipped).unwrap_or_else(|report| panic!("{report}"));
+}
+
 #[test]
 fn one_loading_pod_does_not_keep_new_pods_from_starting_again() {
     run(1, async |fleet| {
