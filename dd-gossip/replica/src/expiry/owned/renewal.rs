@@ -24,6 +24,9 @@ use crate::quorum::Quorum;
 const RENEWAL_BATCH: usize = 256;
 /// Time in which the reports of routes cross the longest supported chain of members.
 const ROUTE_SETTLE_TIME: Duration = Duration::from_millis(500);
+/// Time after a rejoin in which a lost member may have been missing since before it. The failure
+/// detector takes a few seconds to find that out.
+const REJOIN_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Renewal {
@@ -33,6 +36,10 @@ pub(super) struct Renewal {
     pending: Option<Loss>,
     /// The members whose latest process has sent its dead nodes, and so needs a majority to delete.
     upgraded: BTreeSet<NodeId>,
+    /// Our own generation, which rises when we learn that we were declared down.
+    generation: Option<u64>,
+    /// When it last rose, unless we have renewed since.
+    rejoined_at: Option<Time>,
     /// When the running renewal began, and where its next batch starts.
     progress: Option<(Time, Bound<Name>)>,
 }
@@ -41,7 +48,8 @@ pub(super) struct Renewal {
 struct Loss {
     /// The members that we have reached at some time since just before the loss.
     reached_before: BTreeSet<NodeId>,
-    /// Whether we reached no member just before it.
+    /// Whether we reached no member just before it. A node that was paused only learns that by
+    /// rejoining.
     was_alone: bool,
     due: Time,
 }
@@ -50,6 +58,13 @@ impl Renewal {
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         let running = self.progress.as_ref().map(|(began, _)| *began);
         running.or(self.pending.as_ref().map(|loss| loss.due))
+    }
+
+    pub(super) fn record_generation(&mut self, now: Time, generation: u64) {
+        let earlier = self.generation.replace(generation);
+        if earlier.is_some_and(|it| it < generation) && holds!("paused-owner-renews-its-keys") {
+            self.rejoined_at = Some(now);
+        }
     }
 
     /// Returns true if the members that we no longer reach after `loss` may delete our keys.
@@ -91,6 +106,7 @@ impl Owned {
             due: now + ROUTE_SETTLE_TIME.min(core.config.timing.orphaned / 2),
         });
         loss.reached_before.extend(reached_before);
+        loss.was_alone |= renewal.rejoined_at.is_some_and(|at| now < at + REJOIN_TIME);
         let is_needed = renewal.is_needed(core, quorum, &loss)
             && !self.local_values.is_empty()
             && holds!("minority-renews-owned-keys");
@@ -114,6 +130,7 @@ impl Expiry {
         let renewal = &mut self.owned.renewal;
         if renewal.pending.take_if(|loss| loss.due <= now).is_some() {
             renewal.progress = Some((now, Bound::Unbounded));
+            renewal.rejoined_at = None;
         }
         let Some((began, from)) = renewal.progress.take() else {
             return;
