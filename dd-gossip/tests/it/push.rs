@@ -294,17 +294,23 @@ fn a_quiet_mesh_soon_knows_that_all_have_the_last_change() {
 
 #[test]
 fn a_peer_that_never_confirms_does_not_take_all_comparisons() {
-    let mut net = Net::mesh(&["a", "b", "c"]);
-    net.run_millis(60_000);
-    net.pause_link("a", "c");
-    net.pause_link("b", "c");
-    insert(&mut net, "a", "key", "x");
-    net.run_millis(60_000);
-    let since = net.sent.len();
-    net.run_millis(120_000);
-    let mut digests =
-        (net.sent[since..].iter()).filter(|it| craft::kind(&it.frame) == craft::DIGEST);
-    assert!(digests.any(|sent| sent.from.as_str() == "a" && sent.to.as_str() == "b"));
+    for is_deaf in [false, true] {
+        let mut net = Net::mesh(&["a", "b", "c"]);
+        net.run_millis(60_000);
+        for other in ["a", "b"] {
+            net.pause_link("c", other);
+            if is_deaf {
+                net.pause_link(other, "c");
+            }
+        }
+        insert(&mut net, "a", "key", "x");
+        net.run_millis(60_000);
+        let since = net.sent.len();
+        net.run_millis(120_000);
+        let frames = net.frames(since, "b", "a");
+        let has_compared = frames.iter().any(|it| craft::kind(it) == craft::DIGEST);
+        assert!(has_compared, "deaf: {is_deaf}");
+    }
 }
 
 #[test]
