@@ -144,6 +144,6 @@ impl Chitchat {
 }
 
 /// Maps `at` to a pseudo-random 64-bit number in hexadecimal.
-fn spread(at: usize) -> String {
+pub(super) fn spread(at: usize) -> String {
     format!("{:016x}", (at as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15))
 }

@@ -22,6 +22,8 @@ mod redis_setup;
 mod report;
 mod scale;
 mod small_writes;
+#[cfg(unix)]
+mod stalls;
 mod threads;
 mod throttle;
 mod times;
@@ -69,6 +71,8 @@ enum Which {
     Budget(budget::Budget),
     Throttle(throttle::Throttle),
     Scale(scale::Scale),
+    #[cfg(unix)]
+    Stalls(stalls::Stalls),
     #[cfg(target_os = "linux")]
     Transfers(transfers::Transfers),
 }
@@ -94,6 +98,8 @@ impl Experiment {
             Which::Budget(budget) => ("budget", budget.run(output)),
             Which::Throttle(throttle) => ("throttle", throttle.run(output)),
             Which::Scale(scale) => ("scale", scale.run(output)),
+            #[cfg(unix)]
+            Which::Stalls(stalls) => ("stalls", stalls.run(output)),
             #[cfg(target_os = "linux")]
             Which::Transfers(transfers) => ("transfers", transfers.run(output)),
         };

@@ -84,15 +84,21 @@ pub(super) fn start_members(count: usize, settings: StoreConfig) -> Result<Vec<N
     connected((0..count).map(start).collect::<Result<_>>()?)
 }
 
-fn connected(nodes: Vec<Node>) -> Result<Vec<Node>> {
+/// Waits until all `nodes` are connected.
+pub(super) fn connected(nodes: Vec<Node>) -> Result<Vec<Node>> {
     for node in &nodes {
         until("the nodes are connected", || {
-            let replica = node.store.status()?.replica;
-            let up = replica.peers.iter().filter(|peer| peer.up).count();
-            Ok(replica.votes && up + 1 == nodes.len())
+            is_connected(&node.store, nodes.len())
         })?;
     }
     Ok(nodes)
+}
+
+/// Returns whether `store` has a vote, and is connected to the rest of `count` nodes.
+pub(super) fn is_connected(store: &Store, count: usize) -> Result<bool> {
+    let replica = store.status()?.replica;
+    let up = replica.peers.iter().filter(|peer| peer.up).count();
+    Ok(replica.votes && up + 1 == count)
 }
 
 /// Polls until `holds` returns `true`. `what` describes the condition in the timeout error.
@@ -180,7 +186,8 @@ impl Node {
         Ok(waiting.block_on(self.store.persisted())?)
     }
 
-    fn start_as(
+    /// Starts a node in the cluster that `joining` returns.
+    pub(super) fn start_as(
         joining: impl Future<Output = Result<Cluster, JoinError>> + Send + 'static,
         settings: StoreConfig,
     ) -> Result<Self> {

@@ -146,7 +146,7 @@ fn size(folder: &Path) -> Result<f64> {
 }
 
 /// Returns the name of the current data file.
-fn newest(folder: &Path) -> Result<Option<std::ffi::OsString>> {
+pub(crate) fn newest(folder: &Path) -> Result<Option<std::ffi::OsString>> {
     let mut names = Vec::new();
     for file in std::fs::read_dir(folder)? {
         names.push(file?.file_name());

@@ -4,6 +4,8 @@
 mod large;
 mod updates;
 
+pub(super) use large::newest;
+
 use anyhow::Result;
 use clap::Args;
 
