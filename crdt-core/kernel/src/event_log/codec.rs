@@ -44,7 +44,7 @@ impl EventLog {
     /// replaced. Returns `None` if the log no longer has them all, or if they take more than about
     /// `max_bytes`.
     pub fn encode_after(&self, seen: u64, max_bytes: usize) -> Option<Writer> {
-        if seen + 1 < self.seqs.start && holds!("log-push-has-all-events") {
+        if !self.has_all_after(seen) && holds!("log-push-has-all-events") {
             return None;
         }
         let records = &self.records[self.index_of(seen + 1)..];

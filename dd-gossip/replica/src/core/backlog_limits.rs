@@ -9,6 +9,10 @@ use dd_gossip_sync::LARGE_PUSH;
 use crate::core::peer::Process;
 use crate::core::pushes::MAX_PUSH_EVENTS;
 
+/// Number of pushed events that a replica applies in one step, unless they are in one push. That takes
+/// about a millisecond.
+const STEP_EVENTS: u64 = 384;
+
 /// Maximum backlog of a read replica for which its source keeps tombstones, and which it sends in
 /// one push. A million keys take about two seconds to reconcile, so this allows for 30,000 writes
 /// per second.
@@ -34,6 +38,8 @@ const MIN_HELD_BACK_BYTES: u64 = 64 * 1024;
 pub struct BacklogLimits {
     /// Replaces [`MAX_PUSH_EVENTS`].
     pub push_events: u64,
+    /// Replaces `STEP_EVENTS`.
+    pub step_events: u64,
     /// Replaces `MAX_FED_EVENTS`.
     pub fed_events: u64,
     /// Replaces `MAX_FED_BYTES`.
@@ -51,6 +57,7 @@ impl Default for BacklogLimits {
     fn default() -> Self {
         Self {
             push_events: MAX_PUSH_EVENTS,
+            step_events: STEP_EVENTS,
             fed_events: MAX_FED_EVENTS,
             fed_bytes: MAX_FED_BYTES,
             min_fed_room: 0,

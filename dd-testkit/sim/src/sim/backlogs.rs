@@ -21,6 +21,7 @@ pub(super) fn limits(nonce: u64) -> BacklogLimits {
         min_fed_room: usize::MAX,
         held_back_events: 1,
         long_transfer: rng.chance(75).then_some(Duration::from_micros(1)),
+        step_events: [1, 2, 8][rng.below(3)],
     }
 }
 
