@@ -43,6 +43,15 @@ impl Replica {
         self.core.begin_push(now, node, push);
     }
 
+    /// Returns the slow start of a sync to `node`, if one is due: the search for overlapping
+    /// transactions. Running it without the lock saves [`poll_transmit`](Self::poll_transmit) the
+    /// work. This has no stable API.
+    #[doc(hidden)]
+    #[inline]
+    pub fn defer_sync_search(&mut self, now: Time, node: &NodeId) -> Option<impl FnOnce() + use<>> {
+        self.core.defer_sync_search(now, node)
+    }
+
     /// Returns whether all local writes have been handed to the transport for `node`, or `node`
     /// already has them.
     ///

@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use crdt_core::kernel::{AtomicGroup, DotStore, Unit, UnitBuilder};
 use crdt_core::{Context, Path, holds};
@@ -53,6 +54,27 @@ pub(crate) struct ConnectedGroups {
     /// Each path with the index of its part, sorted. No path is under another.
     by_path: Vec<(Path, usize)>,
     parts: Vec<Part>,
+}
+
+/// The result of [`ConnectedGroups::of`], which takes some microseconds per transaction, and so may be
+/// computed without the replica lock.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Search(Arc<OnceLock<Result<ConnectedGroups, TooLarge>>>);
+
+impl Search {
+    pub(crate) fn run(&self, store: &DotStore, peer: &Context) {
+        self.0.get_or_init(|| ConnectedGroups::of(store, peer));
+    }
+
+    /// Returns the result. Searches now unless [`run`](Self::run) has.
+    pub(crate) fn finish(
+        self,
+        store: &DotStore,
+        peer: &Context,
+    ) -> Result<ConnectedGroups, TooLarge> {
+        let found = Arc::unwrap_or_clone(self.0).into_inner();
+        found.unwrap_or_else(|| ConnectedGroups::of(store, peer))
+    }
 }
 
 #[derive(Clone, Debug, Default)]
