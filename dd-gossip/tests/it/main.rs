@@ -4,6 +4,7 @@ mod app_feature;
 mod backlogs;
 mod bootstrap;
 mod budgets;
+mod bursts;
 mod catch_up;
 mod cluster_clock;
 mod clusters;
