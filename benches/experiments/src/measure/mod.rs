@@ -5,6 +5,7 @@ mod budget;
 mod chitchat;
 mod disk;
 mod feeds;
+mod fleet;
 mod hosts;
 mod idle;
 mod large;
@@ -59,6 +60,9 @@ enum Which {
     Majority(majority::Majority),
     Primary(primary::Primary),
     Feeds(feeds::Feeds),
+    Fleet(fleet::Fleet),
+    #[command(hide = true)]
+    FleetPod(fleet::Pod),
     Hosts(hosts::Hosts),
     /// Measure the latency from a write on one of three nodes to subscribers on the others
     Latency(latency::Latency),
@@ -89,6 +93,8 @@ impl Experiment {
             Which::Majority(majority) => ("majority", majority.run(output)),
             Which::Primary(primary) => ("primary", primary.run(output)),
             Which::Feeds(feeds) => ("feeds", feeds.run(output)),
+            Which::Fleet(fleet) => ("fleet", fleet.run(output)),
+            Which::FleetPod(pod) => return pod.run(),
             Which::Hosts(hosts) => ("hosts", hosts.run(output)),
             Which::Latency(latency) => ("latency", latency.run(output)),
             Which::Bootstrap(bootstrap) => ("bootstrap", bootstrap.run(output)),
