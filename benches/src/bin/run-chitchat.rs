@@ -3,6 +3,8 @@
 //!
 //! Invoked by `cargo xtask experiment chitchat`, and prints one row of its results.
 
+use std::convert::Infallible;
+use std::fs::{DirEntry, read_dir, read_to_string};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +19,7 @@ use chitchat::{
     ProtocolVersion, spawn_chitchat,
 };
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, interval, sleep};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -81,6 +83,28 @@ async fn measure(
         let beside = idle * began.elapsed().as_secs_f64();
         bytes.push(((nodes.sent() - before) as f64 - beside) / receivers);
     }
+    let busy = async {
+        sleep(settle).await;
+        let (before, cpu_before) = (nodes.sent(), cpu_time());
+        sleep(seconds).await;
+        let per_node = |total: f64| total / seconds.as_secs_f64() / count as f64;
+        let udp = per_node((nodes.sent() - before) as f64);
+        let cpu = cpu_time().zip(cpu_before);
+        let cpu = cpu.map(|(after, before)| per_node((after - before) * 100.0));
+        let mut times = Vec::new();
+        for change in 0..changes {
+            sleep(INTERVAL * (change * 7 % 10) as u32 / 10).await;
+            let began = Instant::now();
+            nodes.set(change * 7919 % keys, change + changes).await;
+            nodes.equal().await?;
+            times.push(began.elapsed().as_secs_f64() * 1e3);
+        }
+        anyhow::Ok((udp, cpu, median(times)))
+    };
+    let (busy_udp, busy_cpu, busy_time) = tokio::select! {
+        measured = busy => measured?,
+        never = nodes.write_own_keys() => match never {},
+    };
     // The frame columns are null, because chitchat has no framing layer apart from UDP datagrams.
     Ok(json!([
         format!("chitchat {version:?}"),
@@ -94,7 +118,23 @@ async fn measure(
         filled,
         Value::Null,
         fill,
+        busy_udp,
+        busy_cpu,
+        busy_time,
     ]))
+}
+
+/// Returns the CPU time of this process's threads in seconds, if the system reports it.
+fn cpu_time() -> Option<f64> {
+    let seconds = |thread: DirEntry| {
+        let text = read_to_string(thread.path().join("schedstat")).ok()?;
+        Some(text.split(' ').next()?.parse::<f64>().ok()? / 1e9)
+    };
+    read_dir("/proc/self/task")
+        .ok()?
+        .flatten()
+        .map(seconds)
+        .sum()
 }
 
 fn median(mut of: Vec<f64>) -> f64 {
@@ -159,7 +199,25 @@ impl Nodes {
             .await;
     }
 
-    /// Waits until all nodes have received the first node's writes.
+    /// Makes each node overwrite its own key with 100 hex digits once a second.
+    async fn write_own_keys(&self) -> Infallible {
+        let (count, mut at) = (self.handles.len(), 0);
+        let mut turns = interval(Duration::from_secs(1) / count as u32);
+        loop {
+            turns.tick().await;
+            let digits = (0..7).map(|part| format!("{:016x}", spread(at as u64 * 7 + part)));
+            let (key, digits) = (
+                format!("value/own{}", at % count),
+                String::from_iter(digits),
+            );
+            self.handles[at % count]
+                .with_chitchat(|chitchat| chitchat.self_node_state().set(&key, &digits[..100]))
+                .await;
+            at += 1;
+        }
+    }
+
+    /// Waits until all nodes have received the first node's writes so far.
     async fn equal(&self) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         let first = self.handles[0].chitchat_id();
@@ -171,7 +229,7 @@ impl Nodes {
                     state.map(|state| (state.max_version(), state.num_key_values()))
                 };
                 let state = node.with_chitchat(state).await;
-                if state.is_some() && state == *newest.get_or_insert(state) {
+                if state.is_some() && state >= *newest.get_or_insert(state) {
                     break;
                 }
                 if Instant::now() > deadline {
