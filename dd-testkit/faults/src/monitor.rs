@@ -14,6 +14,8 @@ use crate::health::DELIVERY_TIME;
 use crate::world::{Phase, World};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the samples of a node's latest event are kept.
+const SAMPLE_AGE: Duration = Duration::from_secs(2);
 /// Number of seal intervals, which have jitter, within which a replaced process is sealed.
 const SEAL_INTERVALS: u32 = 2;
 
@@ -46,6 +48,10 @@ pub(crate) async fn run(world: Rc<World>) {
             world.record_generation(node);
             world.check_start_time(node, SAMPLE_INTERVAL);
             let event = world.latest_event(node);
+            let mut samples = world.machines[node].sampled_events.borrow_mut();
+            samples.pop_front_if(|(at, _)| *at + SAMPLE_AGE < now);
+            samples.extend(event.map(|event| (now, event)));
+            drop(samples);
             let is_known = |event: &Dot| in_flight.iter().any(|(.., known)| known == event);
             if let Some(event) = event.filter(|event| !is_known(event)) {
                 in_flight.push_back((now, node, event));
@@ -63,6 +69,14 @@ impl World {
         let origin = store.replica_id();
         let seq = store.by_bytes().context().max(origin);
         (seq > 0).then(|| Dot::new(origin, seq))
+    }
+
+    /// Returns the latest event that the current process of `node` is known to have created by `time`,
+    /// which must be recent.
+    pub(crate) fn event_before(&self, node: usize, time: Duration) -> Option<Dot> {
+        let samples = self.machines[node].sampled_events.borrow();
+        let (_, event) = samples.iter().rfind(|(at, _)| *at <= time)?;
+        (event.replica == self.latest_event(node)?.replica).then_some(*event)
     }
 
     /// Records when `node` rejoins under a new generation, after its peers have declared it down.

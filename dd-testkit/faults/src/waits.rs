@@ -18,10 +18,9 @@ const PROMPT: Duration = Duration::from_millis(5);
 pub(crate) const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
 /// Number of events, or KiB, that a peer may always lack without slowing a writer.
 const MIN_WINDOW: u64 = 64;
-/// Time after which a silent peer no longer slows a writer.
+/// Time after which a silent peer no longer slows a writer. It counts from the first write that the
+/// peer has missed, because nothing else shows the writer that it makes no progress.
 const STALL_TIME: Duration = Duration::from_secs(1);
-/// Time in which a node's clients write again. A peer's silence only counts from that write.
-const WRITE_INTERVAL: Duration = Duration::from_millis(750);
 /// Time after which a node has noticed a change of its resident memory.
 pub(crate) const MEASURE_TIME: Duration = Duration::from_millis(20);
 /// Time after which a write to an expired key stops waiting for a majority.
@@ -54,8 +53,8 @@ pub(crate) struct Request<'a> {
     events_before: u64,
     /// The peers that lacked a window of the node's events at that time.
     behind: Vec<usize>,
-    /// The peers that had all of them. If one has fallen silent, the node has yet to find out.
-    up_to_date: Vec<usize>,
+    /// The peers that lacked an event which was [`STALL_TIME`] old.
+    overdue: Vec<usize>,
     /// Whether the node was already slowing its writers.
     was_slowed: bool,
     /// The shortest TTL, at that time, of the values that the commands add to.
@@ -72,10 +71,11 @@ impl<'a> Request<'a> {
             event.seq -= MIN_WINDOW / 2;
             behind.extend((0..world.machines.len()).filter(|peer| !world.has_event(*peer, event)));
         }
-        let has_all = |peer: &usize| latest.is_some_and(|event| world.has_event(*peer, event));
+        let old = world.event_before(node, world.now().saturating_sub(STALL_TIME));
+        let is_overdue = |peer: &usize| old.is_some_and(|event| !world.has_event(*peer, event));
         Self {
             node,
-            up_to_date: (0..world.machines.len()).filter(has_all).collect(),
+            overdue: (0..world.machines.len()).filter(is_overdue).collect(),
             commands,
             sent_at: world.now(),
             events_before: latest.map_or(0, |event| event.seq),
@@ -142,14 +142,13 @@ fn lease(world: &World, request: &Request<'_>) -> Option<Duration> {
 
 fn backpressure(world: &World, request: &Request<'_>) -> Option<Duration> {
     let (node, since) = (request.node, request.sent_at.saturating_sub(STALL_TIME));
-    let cut_since = since.saturating_sub(WRITE_INTERVAL * u32::from(request.was_slowed));
     let fills_window = request.weight(world) > MIN_WINDOW / 2;
     // The first commands of a pipeline may take what is left of a window.
     let may_be_full = request.was_slowed || request.commands.lines().count() > 1;
-    // A full store refuses the writes that would have revealed a silent peer.
     let has_stalled = |peer: &usize| {
-        world.stayed_apart(node, *peer, cut_since)
-            && !(fills_window && request.up_to_date.contains(peer))
+        let is_absent =
+            world.process(*peer).is_none() && world.machines[*peer].killed_at.get().is_zero();
+        world.stayed_apart(node, *peer, since) && (is_absent || request.overdue.contains(peer))
     };
     let is_slowed = (0..world.machines.len())
         .filter(|peer| *peer != node && !has_stalled(peer))

@@ -84,3 +84,15 @@ fn unlisting_a_silent_node_may_wait_for_a_delayed_link() {
     let skipped = [3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16];
     pass_shortened(8_010_524, &skipped, &["Mute: [0,", "Delay: [2,"]);
 }
+
+/// In this seed, a node's first write after a split is a burst. The silent peers slow it until they
+/// have missed that for 750 ms.
+#[test]
+fn a_silent_peer_only_stalls_once_it_has_missed_a_write() {
+    let skipped = [0, 1, 3, 4, 7, 8, 14, 15];
+    pass_shortened(
+        71_200_312,
+        &skipped,
+        &["pub/sub", "atomic", "Split: [1, 0]"],
+    );
+}
