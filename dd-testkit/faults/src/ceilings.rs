@@ -5,11 +5,11 @@
 //! with few samples, so that a new workload or a change in traffic does not reach it.
 
 use crate::SwarmKind;
-use crate::checks::Excuse;
+use crate::checks::{Check, Excuse};
 
 /// Returns the percentage that `excuse` may take of the checks in which it occurs, in classic
 /// seeds or in those of a `swarm`.
-pub(crate) fn ceiling(excuse: Excuse, swarm: Option<SwarmKind>) -> f64 {
+pub(crate) fn of_excuse(excuse: Excuse, swarm: Option<SwarmKind>) -> f64 {
     match swarm {
         None => classic(excuse),
         Some(kind) => in_storms(excuse, kind),
@@ -87,4 +87,8 @@ fn classic(excuse: Excuse) -> f64 {
         "the partition has leaked" => 0.1,
         _ => 3.0,
     }
+}
+
+pub(crate) fn of_check(_: Check, _: Option<SwarmKind>) -> (f64, f64) {
+    (100.0, 100.0)
 }

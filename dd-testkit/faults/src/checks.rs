@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::ceilings::ceiling;
+use crate::ceilings;
 use crate::nemesis::fault_names;
 use crate::{Report, SwarmKind};
 
@@ -19,6 +19,10 @@ pub(crate) const PAUSED: Excuse = "the node is paused";
 const STANDARD_ERRORS: f64 = 2.0;
 /// Number of attempts at a check in swarm seeds, of which at least one must not be excused.
 const MIN_SWARM_ATTEMPTS: u64 = 200;
+/// Number of attempts at a check from which its shares are judged.
+const MIN_JUDGED_ATTEMPTS: u64 = 50;
+/// Number of random runs that must have reached the check too. Fewer give no useful standard error.
+const MIN_RANDOM_RUNS: usize = 8;
 
 /// Identifies a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,11 +79,19 @@ impl Tally {
     }
 
     fn opportunities(&self) -> u64 {
-        self.ran + self.excused.values().map(|of| of.times).sum::<u64>()
+        self.ran + self.times_excused()
+    }
+
+    fn times_excused(&self) -> u64 {
+        self.excused.values().map(|of| of.times).sum()
+    }
+
+    fn times_needed(&self) -> u64 {
+        self.excused.values().map(|of| of.needed).sum()
     }
 }
 
-/// The totals of several runs. Displays every count and check, and each excuse with its share.
+/// The totals of several runs. Displays every count and check, and each share with its ceiling.
 #[derive(Debug, Default)]
 pub struct Campaign {
     counts: BTreeMap<String, u64>,
@@ -90,13 +102,14 @@ pub struct Campaign {
     pub(crate) swarm: Option<SwarmKind>,
 }
 
-/// The part that an excuse takes of the checks in which it occurs.
+/// A part of the attempts at some checks, which has a ceiling.
 struct Share {
-    excuse: Excuse,
+    name: String,
     percent: f64,
     /// The standard error of `percent`. Each run is one sample, because one fault can excuse
     /// hundreds of checks.
     error: f64,
+    ceiling: f64,
 }
 
 impl Campaign {
@@ -130,56 +143,92 @@ impl Campaign {
         fault_names().filter(|name| self.count(name) == 0).collect()
     }
 
-    /// Returns the excuses whose share is above their ceiling. This is for fixed seeds.
+    /// Returns the excuses and checks with a share above its ceiling. This is for fixed seeds.
     pub fn overused_excuses(&self) -> Vec<String> {
-        self.excuses_above_ceiling(0.0)
+        self.shares_above_ceiling(0.0, 1)
     }
 
-    /// Returns the excuses whose share is further above their ceiling than a random choice of
-    /// seeds explains.
+    /// Returns the shares that are further above their ceiling than a random choice of seeds
+    /// explains.
     pub fn significantly_overused_excuses(&self) -> Vec<String> {
-        self.excuses_above_ceiling(STANDARD_ERRORS)
+        self.shares_above_ceiling(STANDARD_ERRORS, MIN_RANDOM_RUNS)
     }
 
-    fn excuses_above_ceiling(&self, errors: f64) -> Vec<String> {
-        self.shares()
-            .filter(|it| it.percent - errors * it.error > ceiling(it.excuse, self.swarm))
-            .map(|it| {
-                format!(
-                    "{}: {:.1} % > {} %",
-                    it.excuse,
-                    it.percent,
-                    ceiling(it.excuse, self.swarm)
-                )
-            })
+    fn shares_above_ceiling(&self, errors: f64, min_runs: usize) -> Vec<String> {
+        (self.excuse_shares().chain(self.check_shares(min_runs)))
+            .filter(|it| it.percent - errors * it.error > it.ceiling)
+            .map(|it| format!("{}: {:.1} % > {} %", it.name, it.percent, it.ceiling))
             .collect()
     }
 
-    fn shares(&self) -> impl Iterator<Item = Share> {
+    /// Returns the part that each excuse takes of the checks in which it occurs.
+    fn excuse_shares(&self) -> impl Iterator<Item = Share> {
         let excuses = self.checks.values().flat_map(|tally| tally.excused.keys());
         let excuses: BTreeSet<Excuse> = excuses.copied().collect();
-        excuses.into_iter().map(|excuse| self.share(excuse))
+        excuses.into_iter().map(|excuse| {
+            self.share(
+                excuse.to_owned(),
+                ceilings::of_excuse(excuse, self.swarm),
+                |check| self.checks[check].excused.contains_key(excuse),
+                |tally| tally.excused.get(excuse).map_or(0, |it| it.times),
+            )
+        })
     }
 
-    fn share(&self, excuse: Excuse) -> Share {
-        let count = |checks: &BTreeMap<Check, Tally>| {
-            let (mut times, mut opportunities) = (0, 0);
-            for (check, tally) in checks {
-                if self.checks[check].excused.contains_key(excuse) {
-                    times += tally.excused.get(excuse).map_or(0, |it| it.times);
-                    opportunities += tally.opportunities();
-                }
-            }
-            (times as f64, opportunities as f64)
+    /// Returns how often each check was excused, and how often it needed that. Omits the checks that
+    /// were never excused, or that have too few attempts or fewer than `min_runs` to be judged.
+    fn check_shares(&self, min_runs: usize) -> impl Iterator<Item = Share> {
+        let is_judged = move |(check, tally): &(&Check, &Tally)| {
+            let tallies = self.runs.iter().filter_map(|run| run.get(*check));
+            tally.times_excused() > 0
+                && tally.opportunities() >= MIN_JUDGED_ATTEMPTS
+                && tallies.filter(|it| it.opportunities() > 0).count() >= min_runs
         };
-        let (times, opportunities) = count(&self.checks);
-        let share = times / opportunities;
+        self.checks.iter().filter(is_judged).flat_map(|(check, _)| {
+            let (excused, needed) = ceilings::of_check(*check, self.swarm);
+            let is_it = |other: &Check| other == check;
+            [
+                self.share(
+                    format!("{check}: excused"),
+                    excused,
+                    is_it,
+                    Tally::times_excused,
+                ),
+                self.share(
+                    format!("{check}: needed"),
+                    needed,
+                    is_it,
+                    Tally::times_needed,
+                ),
+            ]
+        })
+    }
+
+    /// Returns the part that `times` takes of the attempts at the checks that `includes` accepts.
+    fn share(
+        &self,
+        name: String,
+        ceiling: f64,
+        includes: impl Fn(&Check) -> bool,
+        times: impl Fn(&Tally) -> u64,
+    ) -> Share {
+        let count = |checks: &BTreeMap<Check, Tally>| {
+            let (mut part, mut opportunities) = (0, 0);
+            for (_, tally) in checks.iter().filter(|(check, _)| includes(check)) {
+                part += times(tally);
+                opportunities += tally.opportunities();
+            }
+            (part as f64, opportunities as f64)
+        };
+        let (part, opportunities) = count(&self.checks);
+        let share = part / opportunities;
         let runs = self.runs.iter().map(count);
-        let squares: f64 = runs.map(|(times, of)| (times - share * of).powi(2)).sum();
+        let squares: f64 = runs.map(|(part, of)| (part - share * of).powi(2)).sum();
         Share {
-            excuse,
+            name,
             percent: 100.0 * share,
             error: 100.0 * squares.sqrt() / opportunities,
+            ceiling,
         }
     }
 }
@@ -200,18 +249,11 @@ impl fmt::Display for Campaign {
                 writeln!(f, ", needed {needed} times")?;
             }
         }
-        writeln!(f, "\n{:<72} {:>10}", "excuse", "share")?;
-        for Share {
-            excuse,
-            percent,
-            error,
-        } in self.shares()
-        {
-            writeln!(
-                f,
-                "{excuse:<72} {percent:8.2} % ± {error:.2}, at most {} %",
-                ceiling(excuse, self.swarm)
-            )?;
+        writeln!(f, "\n{:<92} {:>10}", "excuse or check", "share")?;
+        for share in self.excuse_shares().chain(self.check_shares(1)) {
+            let (name, percent, error) = (share.name, share.percent, share.error);
+            write!(f, "{name:<92} {percent:8.2} % ± {error:.2}")?;
+            writeln!(f, ", at most {} %", share.ceiling)?;
         }
         Ok(())
     }

@@ -228,9 +228,6 @@ impl Workload for Leadership {
                 .lack_of_voters(node, since)
                 .or(world.network.loss(since));
             let has_leader = !self.record.leaders_since(since).is_empty();
-            // Only count a needed excuse, so that its ceiling limits the time without a leader.
-            let excuse =
-                (excuse.is_some() && !has_leader).then_some("the role may be failing over");
             client.expect_unless(excuse, has_leader, NO_LEADER, since);
         }
         Ok(())

@@ -162,9 +162,10 @@ impl RateLimit {
             return;
         };
         let excuse = world.wrong_clock(client.node, &during);
-        if result.is_ok() && excuse.is_none() {
-            let is_first = self.job_windows.borrow_mut().insert(window);
-            client.expect(is_first, JOB_REPEATED, &during);
+        if result.is_ok() {
+            let mut windows = self.job_windows.borrow_mut();
+            client.expect_unless(excuse, !windows.contains(&window), JOB_REPEATED, &during);
+            windows.extend(excuse.is_none().then_some(window));
         }
         let is_explained = result != Err(SpendError::Uncounted)
             || store

@@ -110,7 +110,7 @@ fn a_node_that_returns_to_all_but_the_primary_may_take_over() {
             cluster.heal();
             sleep(Duration::from_secs(2)).await;
             has_taken_over = cluster.primary_of(2) == Some((1, 2))
-                && cluster.has_needed("the primary may have been out of reach");
+                && cluster.has_needed("a node has returned, but not to the primary");
         });
         has_taken_over
     };
