@@ -25,7 +25,9 @@ const REGISTRY: OwnedKeys<LwwRegister<bool>> = Keys::owned("lasting-service/");
 /// Delay between two calls to the port, and between two confirmations of the leader.
 const CALL_INTERVAL: Duration = Duration::from_millis(400);
 /// Time in which the port must reply, and in which a leader must have been confirmed again.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
+/// Number of times that a call may wait for missing events to be requested from a third node.
+const DETOUR_STEPS: u32 = 4;
 
 const SCOPE: &str = "lasting fault";
 const NOT_SERVED: &str = "the primary port of a healthy node did not answer";
@@ -43,6 +45,7 @@ const CHECKS: &[&str] = &[
     STILL_LISTED,
 ];
 const FAILING_OVER: Excuse = "the documented failover time has not passed";
+const CHANGING_GATEWAY: Excuse = "the documented time to replace a gateway has not passed";
 
 /// What the manual promises during one fault.
 pub(crate) struct Demand {
@@ -53,6 +56,10 @@ pub(crate) struct Demand {
     pub(crate) failed: Option<(usize, Duration)>,
     /// The node whose link to the primary is broken, and when it must serve again.
     pub(crate) unlinked: Option<(usize, Duration)>,
+    /// Replaces [`PATIENCE`].
+    pub(crate) patience: Duration,
+    /// When majority calls may wait for another gateway. That must depose nobody.
+    pub(crate) gateway_change: Range<Duration>,
     /// When the port may be out of service. Without such a period, the primary must stay.
     pub(crate) port_outage: Option<Range<Duration>>,
     /// The same for the role.
@@ -64,6 +71,7 @@ pub(crate) struct Demand {
 struct Call {
     node: usize,
     sent_at: Duration,
+    took: Duration,
     reply: Option<Value>,
 }
 
@@ -91,8 +99,19 @@ pub(crate) struct Service {
     listings: RefCell<Vec<Listing>>,
 }
 
-fn excuse(outage: Option<&Range<Duration>>, at: Duration) -> Option<Excuse> {
-    outage?.contains(&at).then_some(FAILING_OVER)
+/// Returns the time for a call whose events take a detour, on which each step waits for a request.
+/// With the timing of a LAN, that is [`PATIENCE`].
+pub(crate) fn detour_time(world: &World) -> Duration {
+    PATIENCE.max(world.config.timing.hold * DETOUR_STEPS)
+}
+
+impl Demand {
+    /// Returns why a service that may have the `outage` need not work `at` that time.
+    fn excuse(&self, outage: Option<&Range<Duration>>, at: Duration) -> Option<Excuse> {
+        let is_failing_over = outage.is_some_and(|outage| outage.contains(&at));
+        let is_changing = self.gateway_change.contains(&at);
+        (is_failing_over.then_some(FAILING_OVER)).or(is_changing.then_some(CHANGING_GATEWAY))
+    }
 }
 
 impl Service {
@@ -144,10 +163,11 @@ impl Service {
                 session = Some(connection);
                 replies.pop()
             };
-            let reply = timeout(PATIENCE, call).await.ok().flatten();
+            let reply = timeout(detour_time(&self.world), call).await.ok().flatten();
             self.calls.borrow_mut().push(Call {
                 node,
                 sent_at,
+                took: self.world.now() - sent_at,
                 reply,
             });
             sleep(CALL_INTERVAL).await;
@@ -201,9 +221,11 @@ impl Service {
                 let is_unlinked = demand
                     .unlinked
                     .is_some_and(|(node, until)| node == call.node && call.sent_at < until);
-                let excuse = excuse(demand.port_outage.as_ref(), call.sent_at)
+                let excuse = demand
+                    .excuse(demand.port_outage.as_ref(), call.sent_at)
                     .or(is_unlinked.then_some(FAILING_OVER));
-                let is_served = matches!(call.reply, Some(Value::Integer(_)));
+                let is_served =
+                    matches!(call.reply, Some(Value::Integer(_))) && call.took <= demand.patience;
                 self.expect(excuse, is_served, NOT_SERVED, call);
             }
         }
@@ -221,10 +243,12 @@ impl Service {
     fn check_role(&self, demand: &Demand) {
         let all = self.confirmations.borrow();
         let mut from = demand.since;
-        while from + PATIENCE <= self.world.now() {
+        while from + demand.patience <= self.world.now() {
             let next = all.iter().find(|it| it.at >= from);
-            let has_leader = next.is_some_and(|it| it.at <= from + PATIENCE);
-            let excuse = excuse(demand.role_outage.as_ref(), from + PATIENCE);
+            let has_leader = next.is_some_and(|it| it.at <= from + demand.patience);
+            let excuse = demand
+                .excuse(demand.role_outage.as_ref(), from + PATIENCE)
+                .or(demand.excuse(None, from));
             self.expect(excuse, has_leader, NO_LEADER, (from, next));
             from += PATIENCE;
         }

@@ -1,15 +1,16 @@
 //! Keeps a single fault in place on a calm cluster, while the majority must give
 //! [service](crate::service).
 //!
-//! The times are those of `docs/primary.md`, `docs/leadership.md`, `docs/registry.md` and
-//! `docs/operations.md`.
+//! The times are those of `docs/primary.md`, `docs/leadership.md`, `docs/registry.md`,
+//! `docs/regions.md` and `docs/operations.md`.
 
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::{Nemesis, ProcessFault};
-use crate::service::{Demand, Service};
+use crate::service::{Demand, PATIENCE, Service, detour_time};
+use crate::world::World;
 
 /// The name under which a report counts these episodes.
 pub(super) const NAME: &str = "fault Lasting";
@@ -30,14 +31,35 @@ const STOP_TIME: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// When the primary hands over because one of its links is broken.
 const LINK_HANDOVER: Range<Duration> = Duration::from_secs(12)..Duration::from_secs(15);
+/// Time in which other members replace a gateway and a source that have stopped delivering.
+const GATEWAY_CHANGE_TIME: Duration = Duration::from_secs(3);
+/// Share of the lasting faults with regions that are [`LastingFault::RegionLinks`].
+const REGION_LINKS_PERCENT: usize = 40;
 
-/// Returns the time in which a silent node leaves the registry of a cluster with that many `members`.
-pub(crate) fn unlisting_time(members: usize) -> Duration {
-    UNLISTING_TIME + late_probe(members)
+/// Returns the time in which a silent node leaves the registry, if `world` has that many `members`.
+pub(crate) fn unlisting_time(world: &World, members: usize) -> Duration {
+    UNLISTING_TIME + late_probe(members) + gateway_change_time(world)
+}
+
+fn gateway_change_time(world: &World) -> Duration {
+    GATEWAY_CHANGE_TIME * u32::from(world.settings.regions > 0)
 }
 
 fn late_probe(members: usize) -> Duration {
     TIME_PER_FURTHER_MEMBER * members.saturating_sub(3) as u32
+}
+
+/// Returns true if `fault` cuts `node` off from `others` so that no gateway can help: inside its region,
+/// or by taking the last links between two regions.
+fn forces_detour(world: &World, fault: LastingFault, node: usize, others: &[usize]) -> bool {
+    let region = |node| world.settings.region_of(node);
+    let members = |of| (0..world.size).filter(move |it| region(*it) == region(of));
+    let is_bypassed = |other: &usize| {
+        region(*other) == region(node)
+            || members(node).count() == 1 && members(*other).all(|it| others.contains(&it))
+    };
+    matches!(fault, LastingFault::BrokenLink | LastingFault::RegionLinks)
+        && others.iter().any(is_bypassed)
 }
 
 /// A fault of one node that leaves a healthy majority.
@@ -57,6 +79,8 @@ pub enum LastingFault {
     Deaf,
     /// The node loses its link to one other node.
     BrokenLink,
+    /// The node loses its links to other regions, except those to the primary and the leader.
+    RegionLinks,
     /// Each commit takes seconds.
     SlowDisk,
     /// No commit ends.
@@ -66,7 +90,7 @@ pub enum LastingFault {
 }
 
 impl LastingFault {
-    /// All lasting faults.
+    /// The lasting faults that need no regions.
     pub const ALL: [Self; 10] = [
         Self::Stop,
         Self::Crash,
@@ -82,15 +106,24 @@ impl LastingFault {
 
     /// Returns the times in which the node is replaced and leaves the registry, unless it keeps
     /// working.
-    fn failover_times(self, members: usize) -> Option<(Duration, Duration)> {
-        let takeover = TAKEOVER_TIME + late_probe(members);
-        let unlisting = unlisting_time(members);
+    fn failover_times(self, world: &World) -> Option<(Duration, Duration)> {
+        let takeover = TAKEOVER_TIME + late_probe(world.size);
+        let unlisting = unlisting_time(world, world.size);
         match self {
             Self::Stop => Some((STOP_TIME, STOP_TIME)),
             Self::Crash | Self::Pause | Self::Partition | Self::Mute => Some((takeover, unlisting)),
             Self::Deaf => Some((takeover, IDLE_TIMEOUT + unlisting)),
-            Self::BrokenLink | Self::SlowDisk | Self::HungDisk | Self::FullDisk => None,
+            Self::BrokenLink | Self::RegionLinks => None,
+            Self::SlowDisk | Self::HungDisk | Self::FullDisk => None,
         }
+    }
+
+    /// Returns true if the fault needs a node that keeps its data on a disk.
+    fn needs_volume(self) -> bool {
+        matches!(
+            self,
+            Self::Stop | Self::Crash | Self::SlowDisk | Self::HungDisk | Self::FullDisk
+        )
     }
 }
 
@@ -112,7 +145,15 @@ impl Victim {
 
 impl Nemesis {
     pub(crate) async fn keep_any_fault(&mut self) {
-        let fault = LastingFault::ALL[self.rng.below(LastingFault::ALL.len())];
+        let settings = self.world.settings;
+        if settings.regions > 0 && self.rng.chance(REGION_LINKS_PERCENT) {
+            return self
+                .keep_fault(LastingFault::RegionLinks, Victim::Follower)
+                .await;
+        }
+        let mut faults = LastingFault::ALL.to_vec();
+        faults.retain(|fault| settings.deployment.keeps_data() || !fault.needs_volume());
+        let fault = faults[self.rng.below(faults.len())];
         let victim = Victim::ALL[self.rng.below(Victim::ALL.len())];
         self.keep_fault(fault, victim).await;
     }
@@ -139,6 +180,9 @@ impl Nemesis {
         let node = others.remove(position.expect("there are three or more members"));
         if fault == LastingFault::BrokenLink {
             others.truncate(1);
+        } else if fault == LastingFault::RegionLinks {
+            let region = |node| world.settings.region_of(node);
+            others.retain(|it| region(*it) != region(node) && ![primary, leader].contains(it));
         }
         world.count(NAME, 1);
         world.log(format!(
@@ -146,18 +190,22 @@ impl Nemesis {
         ));
 
         let since = world.now();
-        let times = fault.failover_times(world.size);
+        let times = fault.failover_times(&world);
         let outage = times.map(|(takeover, _)| since..since + takeover);
         let mut demand = Demand {
             since,
             primary: (primary, term),
             failed: times.map(|(_, unlisting)| (node, since + unlisting)),
             unlinked: None,
+            patience: match forces_detour(&world, fault, node, &others) {
+                true => detour_time(&world),
+                false => PATIENCE,
+            },
+            gateway_change: since..since + gateway_change_time(&world),
             port_outage: outage.clone().filter(|_| node == primary),
             role_outage: outage.filter(|_| node == leader),
         };
-        let ends = [node, others[0]];
-        if fault == LastingFault::BrokenLink && ends.contains(&primary) {
+        if fault == LastingFault::BrokenLink && [node, others[0]].contains(&primary) {
             // A process only hands over once in ten minutes.
             let has_handed_over = world.process(primary).is_some_and(|it| {
                 it.has_recently_handed_over() && world.had_broken_link(primary, it.started_at)
@@ -166,7 +214,7 @@ impl Nemesis {
                 true => Duration::MAX,
                 false => since + LINK_HANDOVER.end,
             };
-            let far_end = ends.into_iter().find(|end| *end != primary);
+            let far_end = [node, others[0]].into_iter().find(|end| *end != primary);
             demand.unlinked = far_end.map(|node| (node, until));
             demand.port_outage = Some(since + LINK_HANDOVER.start..since + LINK_HANDOVER.end);
         }
@@ -187,7 +235,7 @@ impl Nemesis {
             LastingFault::Pause => world.pause(node),
             LastingFault::Mute => others.iter().for_each(|other| block(node, *other)),
             LastingFault::Deaf => others.iter().for_each(|other| block(*other, node)),
-            LastingFault::Partition | LastingFault::BrokenLink => {
+            LastingFault::Partition | LastingFault::BrokenLink | LastingFault::RegionLinks => {
                 for other in others {
                     block(node, *other);
                     block(*other, node);

@@ -143,10 +143,8 @@ impl Services {
     /// Checks that `node` does not list `owner`, if that has been silent for the documented time.
     fn check_unlisting(&self, world: &World, node: usize, owner: usize) {
         let limit = match world.settings.deployment {
-            // The delete may have to wait for a new gateway.
-            _ if world.settings.regions > 0 => return,
             Deployment::StaticList => STATIC_UNLISTING_TIME,
-            _ => unlisting_time(world.running_nodes().len().max(world.size)),
+            _ => unlisting_time(world, world.running_nodes().len().max(world.size)),
         };
         let others = Vec::from_iter(world.running_nodes().into_iter().filter(|it| *it != owner));
         let delay = max_delay(world, &others, world.now().saturating_sub(limit));
@@ -161,7 +159,8 @@ impl Services {
             return;
         }
         let members = || (0..world.size).filter(|it| *it != owner);
-        let is_connected = |a| members().all(|b| world.separation(a, b, since).is_none());
+        // The owner's silence may change a gateway, for which the limit allows.
+        let is_connected = |a| members().all(|b| world.direct_separation(a, b, since).is_none());
         let has_trouble = !members().chain(others.clone()).all(is_connected);
         let has_rejoined =
             |other: usize| world.machines[other].generation.get().1 + OBJECTION_TIME > since;
