@@ -293,6 +293,68 @@ fn events_arrive_when_only_the_gateway_is_partitioned() {
     net.assert_equal();
 }
 
+/// Loses the frames on `links` in both directions, without ending their connections.
+fn silence(net: &mut Net, links: &[(&str, &str)]) {
+    for (a, b) in links {
+        net.pause_link(a, b);
+        net.pause_link(b, a);
+    }
+}
+
+/// Writes on each of `all`. Returns the milliseconds until `caller` has read from and written to
+/// `needed` nodes.
+fn time_of_quorum(net: &mut Net, all: &[&str], caller: &str, needed: usize) -> u64 {
+    all.iter().for_each(|name| count(net, name, 1));
+    net.run_millis(1);
+    let (read, mut write) = (net[caller].begin_refresh().unwrap(), None);
+    for millis in 0..60_000 {
+        if write.is_none() && net[caller].refreshed_by(read).len() >= needed {
+            net[caller].end_refresh(read);
+            count(net, caller, 1);
+            write = Some(net[caller].begin_confirm(needed).unwrap());
+        }
+        if let Some(write) = write.filter(|it| net[caller].confirmed_by(*it).len() >= needed) {
+            net[caller].end_confirm(write);
+            return millis;
+        }
+        net.run_millis(1);
+    }
+    panic!("{caller} has no quorum");
+}
+
+#[test]
+fn quorums_soon_route_around_any_broken_links_between_regions() {
+    let layouts: [(&[&str], usize); 2] = [(&ALL, 4), (&["a", "b", "g", "h", "x"], 3)];
+    for (all, needed) in layouts {
+        let timing = Timing::default();
+        for (caller, victim) in pairs(all, all).into_iter().filter(|(a, b)| a != b) {
+            let mut far = all.to_vec();
+            far.retain(|it| region(it) != region(victim) && *it != caller);
+            let cuts = far.chunks(1).chain([&far[..]]);
+            for (cut_off, has_timed_out) in cuts.flat_map(|it| [(it, false), (it, true)]) {
+                let (mut net, links) = (in_regions(all, timing), pairs(&[victim], cut_off));
+                match has_timed_out {
+                    true => cut(&mut net, &links),
+                    false => silence(&mut net, &links),
+                }
+                let times = [(); 12].map(|()| time_of_quorum(&mut net, all, caller, needed));
+                let hold = timing.hold.as_millis() as u64;
+                // Two regions without any link exchange their events through the third, on request.
+                let members = |of| all.iter().filter(move |it| region(it) == region(of));
+                let is_bridged = members(victim).count() == 1
+                    && (cut_off.iter()).any(|it| members(it).all(|it| cut_off.contains(it)));
+                let is_prompt = match is_bridged {
+                    true => times.iter().all(|it| *it <= 3 * hold),
+                    false => {
+                        times.iter().sum::<u64>() <= 4 * hold && times[8..].iter().sum::<u64>() < 20
+                    }
+                };
+                assert!(is_prompt, "{caller}, {links:?}, {has_timed_out}: {times:?}");
+            }
+        }
+    }
+}
+
 /// Checks that a write forwarded by a region's gateway stays invisible until the writes it depends
 /// on have arrived from other nodes. A client could otherwise see an effect without its cause.
 #[test]
@@ -807,6 +869,44 @@ mod slow {
                 .iter()
                 .map(|far| craft::data_bytes(&net.frames(since, far, near)));
             assert_eq!(bytes.sum::<usize>(), 0, "{near} fetches it too");
+        }
+    }
+
+    /// The gateway reconnects last, and then takes long to fetch the backlog.
+    #[test]
+    fn a_backlog_crosses_once_while_quorum_reads_wait_for_it() {
+        let mut net = two_regions();
+        let (source, gateway) = gateways(&mut net)[0];
+        let (near, far): (Vec<_>, Vec<_>) =
+            ALL.iter().partition(|it| region(it) == region(gateway));
+        let between = pairs(&near, &far);
+        cut(&mut net, &between);
+        for number in 0..300 {
+            insert(&mut net, source, "key", &format!("{number:010000}"));
+        }
+        net.run_millis(10_000);
+        let since = net.sent.len();
+        let (late, early): (Vec<_>, Vec<_>) = between.iter().partition(|(a, _)| *a == gateway);
+        heal(&mut net, &early);
+        let others = || near.iter().filter(|it| **it != gateway);
+        let reads = Vec::from_iter(others().map(|it| (*it, net[*it].begin_refresh().unwrap())));
+        net.run_millis(3_000);
+        heal(&mut net, &late);
+        far.iter().for_each(|far| net.pause_link(far, gateway));
+        for _ in 0..400 {
+            net.run_millis(500);
+            for far in &far {
+                if let Some(frame) = net.poll(far, gateway) {
+                    net.deliver(far, gateway, &frame);
+                }
+            }
+        }
+        for (name, read) in reads {
+            assert_eq!(net[name].refreshed_by(read).len(), ALL.len());
+            let bytes = far
+                .iter()
+                .map(|far| craft::data_bytes(&net.frames(since, far, name)));
+            assert_eq!(bytes.sum::<usize>(), 0, "{name} fetches it too");
         }
     }
 

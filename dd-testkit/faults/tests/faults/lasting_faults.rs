@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dd_fault_test::LastingFault::{BrokenLink, Crash, Deaf, HungDisk, Stop};
+use dd_fault_test::LastingFault::{BrokenLink, Crash, Deaf, HungDisk, RegionLinks, Stop};
 use dd_fault_test::{LastingFault, Scenario, Victim};
 
 fn keep_each_fault(victim: Victim, faults: &[LastingFault]) {
@@ -32,4 +32,15 @@ fn the_majority_serves_beside_a_faulty_follower() {
 #[test]
 fn a_false_failure_report_closes_no_connections() {
     keep_each_fault(Victim::Follower, &[Deaf]);
+}
+
+#[test]
+fn the_majority_serves_while_a_gateway_lacks_links_to_other_regions() {
+    for regions in [2, 3] {
+        Scenario::new(5).regions(regions).run(async |cluster| {
+            for _ in 0..3 {
+                cluster.keep_fault(RegionLinks, Victim::Follower).await;
+            }
+        });
+    }
 }

@@ -5,8 +5,8 @@
 //! region's events to the gateway, which forwards them along with its own.
 //!
 //! The gateway is derived from the names of the running members, so no election is needed. If two
-//! members both act as gateway, events arrive twice. If none does, members still learn the ids of
-//! the events, and request them after [`Timing::hold`](crate::Timing::hold).
+//! members both act as gateway, events arrive twice. If none delivers, members still learn the IDs of
+//! the events, and [one of them takes over](stalls).
 //!
 //! Members of different regions stay connected for quorums, sealing and membership. They compare
 //! contexts for tombstone collection and clocks, but don't request missing events from each other.
@@ -16,15 +16,18 @@
 //! A node without a region treats all peers as local and is local to them, as in a cluster without
 //! regions.
 
+mod stalls;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crdt_core::{Context, Dot, ReplicaId, holds};
+use crdt_core::{Context, ReplicaId, holds};
 use dd_gossip_sync::PushOrigins;
 use dd_gossip_types::rng::mix;
 use dd_gossip_types::{NodeId, Region, Time};
 use dd_membership::Member;
 
+use self::stalls::Awaited;
 use crate::config::Config;
 use crate::core::Core;
 use crate::core::catch_up::Startup;
@@ -43,9 +46,6 @@ const SOURCE_SELECTION_DELAY: Duration = Duration::from_millis(50);
 /// assumption costs a reconciliation.
 pub(crate) const REMOTE_PROPAGATION_DELAY: Duration = Duration::from_secs(60);
 
-/// Number of cross-region comparison intervals after which a remote region's events are overdue.
-const OVERDUE_INTERVALS: u32 = 2;
-
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Regions {
     /// This node's region.
@@ -62,18 +62,10 @@ pub(crate) struct Regions {
     next_check: Time,
     /// When we last compared contexts with a remote member.
     crossed_at: Time,
-    /// Events that we expect a gateway to deliver.
-    expected: Option<Expected>,
-}
-
-/// A remote member's context that contains events we are missing.
-#[derive(Clone, Debug)]
-struct Expected {
-    node: NodeId,
-    events: Context,
-    /// How many events were missing at the last check. `since` is when that number last fell.
-    missing: u64,
-    since: Time,
+    /// When the first wait for a gateway may be over.
+    stall_check: Option<Time>,
+    /// Whether we tell our region that a long transfer is arriving from another one.
+    receives_backlog: bool,
 }
 
 /// The state of a remote region.
@@ -92,9 +84,10 @@ struct RemoteRegion {
     took: Option<Duration>,
     /// The time since which the region has been confirming our writes without a long delay.
     current_since: Option<Time>,
-    /// Whether we act as a backup gateway because the gateway stopped delivering. This ends when it
-    /// resumes or another member takes over.
-    is_backup_gateway: bool,
+    /// The oldest of the region's events that we know of, and may still lack.
+    awaited: Option<Awaited>,
+    /// Since when we act as a backup gateway, because the gateway has [stalled](stalls).
+    backup_since: Option<Time>,
 }
 
 #[derive(Clone, Debug)]
@@ -124,6 +117,11 @@ pub struct RegionStatus {
     pub gateway: Option<NodeId>,
     /// The remote member that pushes to this node, if this node is the gateway.
     pub source: Option<NodeId>,
+}
+
+/// Returns the rank of `node` as a gateway for `region`. The highest wins.
+fn gateway_rank(node: &NodeId, region: &Region) -> u64 {
+    mix(node.hashed() ^ region.hashed())
 }
 
 impl Regions {
@@ -179,7 +177,10 @@ impl Regions {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.has_region().then_some(self.next_check)
+        let next = self
+            .stall_check
+            .map_or(self.next_check, |at| at.min(self.next_check));
+        self.has_region().then_some(next)
     }
 
     /// Updates each peer's region from the member list.
@@ -273,9 +274,9 @@ impl Regions {
         let timeout = config.timing.retry;
         let (mut changes, mut first) = (Vec::new(), None);
         for (region, other) in &mut self.others {
-            let rank = |node: &NodeId| mix(node.hashed() ^ region.hashed());
+            let rank = |node: &NodeId| gateway_rank(node, region);
             let gateway = here.iter().copied().max_by_key(|node| rank(node)).cloned();
-            other.is_backup_gateway &= gateway == other.gateway;
+            other.backup_since.take_if(|_| gateway != other.gateway);
             other.gateway = gateway;
             let own = rank(&config.node);
             other.before = here.iter().filter(|node| rank(node) > own).count() as u32;
@@ -286,7 +287,7 @@ impl Regions {
             }
             let previous = other.source.as_ref();
             let is_gateway = other.gateway.as_ref() == Some(&config.node);
-            if !is_gateway && !other.is_backup_gateway {
+            if !is_gateway && other.backup_since.is_none() {
                 changes.extend(previous.map(|_| (region.clone(), None)));
                 continue;
             }
@@ -354,39 +355,6 @@ impl Regions {
         }
     }
 
-    /// Stops acting as backup gateway for a region once its gateway pushes that region's events.
-    pub(crate) fn record_forwarded(&mut self, from: &NodeId, events: &[Dot]) {
-        let mut others = self.others.values();
-        if !others.any(|other| other.is_backup_gateway) {
-            return;
-        }
-        for event in events {
-            let region = self.of_nodes.get(&event.replica.node());
-            let other = region.and_then(|region| self.others.get_mut(region));
-            if let Some(other) = other.filter(|other| other.gateway.as_ref() == Some(from)) {
-                other.is_backup_gateway = false;
-            }
-        }
-    }
-
-    /// Records that the remote member `node` has events that a gateway should deliver soon.
-    pub(crate) fn expect_events(
-        &mut self,
-        now: Time,
-        node: &NodeId,
-        events: Context,
-        here: &Context,
-    ) {
-        if self.expected.is_none() {
-            self.expected = Some(Expected {
-                node: node.clone(),
-                missing: events.difference(here).len(),
-                events,
-                since: now,
-            });
-        }
-    }
-
     /// Updates the lag of the region of `node`, which has confirmed request `number`.
     pub(crate) fn record_lag(&mut self, now: Time, node: &NodeId, number: u64, peers: &Peers) {
         let region = peers.get(node).and_then(|peer| peer.region.as_ref());
@@ -415,7 +383,7 @@ impl Core {
             || !holds!("only-gateway-queries-remote-region")
     }
 
-    /// Handles the region timer: chooses sources, requests overdue events, measures lag, and
+    /// Handles the region timer: replaces stalled gateways, chooses sources, measures lag, and
     /// compares contexts with a remote member. Returns whether that comparison was due.
     ///
     /// `request` asks a peer to confirm that it has our writes, and returns the request's number.
@@ -424,12 +392,13 @@ impl Core {
         now: Time,
         request: impl FnMut(&mut Self, &NodeId) -> u64,
     ) -> bool {
-        if self.regions.poll_timeout().is_none_or(|at| now < at) {
+        self.check_stalls(now);
+        if !self.regions.has_region() || now < self.regions.next_check {
             return false;
         }
         self.regions
             .choose_sources(now, &self.config, &self.startup, &mut self.peers);
-        self.request_overdue_events(now);
+        self.announce_backlog(now);
         self.measure_lags(now, request);
         let idle = self.config.timing.exchange_idle;
         let compares = now >= self.regions.crossed_at + idle;
@@ -527,41 +496,6 @@ impl Core {
         let is_gateway = others.any(|other| other.source.is_some());
         let region = self.peers.get(node).and_then(|peer| peer.region.as_ref());
         is_gateway && region == self.regions.own.as_ref() && self.may_feed(now)
-    }
-
-    /// Requests overdue events directly from the remote region, in case our gateway is the only
-    /// node that is partitioned from it.
-    fn request_overdue_events(&mut self, now: Time) {
-        let Some(mut expected) = self.regions.expected.take() else {
-            return;
-        };
-        let missing = expected.events.difference(self.keys.context()).len();
-        if missing == 0 || !self.peers.has_said_hello(&expected.node) {
-            return;
-        }
-        if missing < expected.missing {
-            (expected.missing, expected.since) = (missing, now);
-        }
-        let region = self.peers.get(&expected.node);
-        let region = region.and_then(|peer| peer.region.clone());
-        let other = region.as_ref().and_then(|of| self.regions.others.get(of));
-        // Stagger the members by rank, so that only one becomes the backup gateway.
-        let turn = other.map_or(0, |other| other.before.saturating_sub(1));
-        let is_late =
-            now >= expected.since + self.config.timing.exchange_idle * (OVERDUE_INTERVALS + turn);
-        if !is_late
-            || !self.may_request_events(now, &expected.node)
-            || !holds!("late-events-bypass-gateway")
-        {
-            self.regions.expected = Some(expected);
-            return;
-        }
-        if let Some(other) = region.and_then(|of| self.regions.others.get_mut(&of)) {
-            other.is_backup_gateway = true;
-        }
-        if let Ok(process) = self.peers.process_mut(&expected.node) {
-            process.queue_context(now, true);
-        }
     }
 
     /// Implements [`Replica::regions`](crate::Replica::regions).
