@@ -169,23 +169,28 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_readings_include_a_second_transfer_beside_a_stalled_one() {
-        let mut net = far_behind_two_writers();
-        let staged = |net: &Net| net["c"].memory_readings().staged;
-        while staged(&net).map_or(0, |it| it.bytes) < 2_000_000 {
-            deliver_to_c(&mut net, "a", 1);
-        }
-        let stalled = staged(&net).unwrap();
-        assert_eq!(stalled.other_bytes, 0);
-        net.run_millis(SECOND);
-        for _ in 0..200 {
-            deliver_to_c(&mut net, "b", 1);
-            if staged(&net).is_none_or(|it| it.other_bytes > 1_500_000) {
-                break;
+    fn a_stalled_or_slow_transfer_is_discarded_for_another() {
+        for (millis_per_frame, pause) in [(1, SECOND), (51, 0)] {
+            let mut net = far_behind_two_writers();
+            let staged = |net: &Net| net["c"].memory_readings().staged;
+            while staged(&net).map_or(0, |it| it.bytes) < 2_500_000 {
+                deliver_to_c(&mut net, "a", millis_per_frame);
             }
+            net.run_millis(pause);
+            let mut largest = 0;
+            for _ in 0..200 {
+                deliver_to_c(&mut net, "b", 1);
+                let Some(staged) = staged(&net) else { break };
+                if staged.sender.as_str() == "b" {
+                    largest = staged.bytes;
+                    break;
+                }
+            }
+            assert!((1_000_000..1_500_000).contains(&largest), "{largest}");
+            net.release("a", "c");
+            net.release("b", "c");
+            net.converge();
         }
-        let both = staged(&net).unwrap();
-        assert!(both.bytes == stalled.bytes && both.other_bytes > 1_500_000);
     }
 
     #[test]

@@ -12,8 +12,8 @@ use dd_gossip_sync::{OutgoingSync, PackedUnits};
 use dd_gossip_types::{FrameError, NodeId, Time};
 
 use crate::core::Core;
+use crate::core::peer::Peer;
 use crate::core::peer::control_queue::ControlFrame;
-use crate::core::peer::{Peer, Process};
 use crate::core::pushes::MAX_PUSH_EVENTS;
 use crate::memory_policy::{MemoryPolicy, MemoryReadings, StagedTransfers};
 
@@ -32,6 +32,45 @@ const ENCODED_EVENT_BYTES: usize = 16;
 const MAX_DUPLICATE_BYTES: usize = 1024 * 1024;
 /// How many times faster than a larger transfer a transfer must be to continue next to it.
 const OVERTAKING_FACTOR: u128 = 2;
+/// A transfer that has stalled or was overtaken stays until another has staged its size divided by
+/// this. It may still resume meanwhile, and would then end first.
+const DISPLACING_DIVISOR: u128 = 8;
+
+/// How far a staged transfer has got.
+#[derive(Clone, Copy)]
+struct Progress {
+    bytes: u128,
+    age_micros: u128,
+    is_stalled: bool,
+}
+
+impl Progress {
+    /// Returns the progress of the transfer from `peer`, if that has staged enough to be judged. It
+    /// has stalled if no frame has arrived for `patience`.
+    fn of(peer: &Peer, now: Time, patience: Duration) -> Option<Self> {
+        let incoming = &peer.process.as_ref()?.catch_up.incoming;
+        let bytes = incoming.staged()?.bytes();
+        (bytes > MAX_DUPLICATE_BYTES).then_some(Self {
+            bytes: bytes as u128,
+            age_micros: now.since(incoming.began()?).as_micros(),
+            is_stalled: !incoming.is_catching_up(now.before(patience)),
+        })
+    }
+
+    /// Returns false if this transfer has stalled, or is much slower than `other`. A member behind a
+    /// slow link must not hold up the others.
+    fn keeps_up(self, other: Self) -> bool {
+        let is_fast =
+            self.bytes * other.age_micros * OVERTAKING_FACTOR >= other.bytes * self.age_micros;
+        !self.is_stalled && (is_fast || !holds!("faster-transfer-overtakes"))
+    }
+
+    fn displaces(self, other: Self) -> bool {
+        !other.keeps_up(self)
+            && self.bytes >= other.bytes / DISPLACING_DIVISOR
+            && holds!("stalled-transfer-is-discarded")
+    }
+}
 
 impl Core {
     /// Stores `policy`. If it ends a pause of the intake, requests the events that were ignored.
@@ -70,7 +109,6 @@ impl Core {
                     sender: sender.clone(),
                     sender_has_all: self.is_contained_in(sender),
                     bytes,
-                    other_bytes: self.all_staged().map(|it| it.bytes() as u64).sum::<u64>() - bytes,
                     values: self.all_staged().map(PackedUnits::value_count).sum(),
                     events: self.staged_events(),
                 }),
@@ -108,47 +146,37 @@ impl Core {
         receivers
     }
 
-    /// Discards the transfer from `node` if it is staging a second copy of what another peer sends.
-    /// We ask `node` for the rest once the other transfer has ended.
+    /// Keeps the node from staging the same data twice, after a frame from `node`. Discards either
+    /// that transfer, or those that it displaces. We ask their senders for the rest afterwards.
     ///
-    /// We only ask one peer at a time, but peers also start transfers on their own, when we are too
-    /// far behind for a push. Each of them then sends all that we lack.
-    pub(super) fn discard_duplicate_transfer(
+    /// We only ask one peer at a time, but turn to another if that falls silent. Peers also start
+    /// transfers on their own, when we are too far behind for a push. Each sends all that we lack.
+    pub(super) fn discard_duplicate_transfers(
         &mut self,
         now: Time,
         node: &NodeId,
     ) -> Result<(), FrameError> {
-        if self.is_staging_duplicate(now, node) && holds!("one-transfer-is-staged") {
-            let catch_up = &mut self.peers.process_mut(node)?.catch_up;
+        let progress = |peer: &Peer| Progress::of(peer, now, self.config.timing.hold);
+        let Some(own) = self.peers.get(node).and_then(progress) else {
+            return Ok(());
+        };
+        let others = self.peers.values().filter(|peer| peer.node != *node);
+        let others = Vec::from_iter(others.filter_map(|it| Some((&it.node, progress(it)?))));
+        let is_duplicate =
+            |(_, other): &(_, Progress)| other.bytes > own.bytes && other.keeps_up(own);
+        let discarded = if others.iter().any(is_duplicate) && holds!("one-transfer-is-staged") {
+            vec![node.clone()]
+        } else {
+            let displaced = others.iter().filter(|(_, other)| own.displaces(*other));
+            displaced.map(|(sender, _)| (*sender).clone()).collect()
+        };
+        for sender in &discarded {
+            let catch_up = &mut self.peers.process_mut(sender)?.catch_up;
             catch_up.asked = None;
             catch_up.loss.excuse(None);
-            self.restart_sync(now, node)?;
+            self.restart_sync(now, sender)?;
         }
         Ok(())
-    }
-
-    /// Returns true if another peer is further into a staged transfer than `node`, and keeps up with
-    /// it. The largest transfer is never a duplicate, so one always ends. Nor is a much faster one,
-    /// or a member behind a slow link would hold up the others.
-    fn is_staging_duplicate(&self, now: Time, node: &NodeId) -> bool {
-        let progress = |process: &Process| {
-            let incoming = &process.catch_up.incoming;
-            let bytes = incoming.staged()?.bytes();
-            let age = now.since(incoming.began()?);
-            (bytes > MAX_DUPLICATE_BYTES).then_some((bytes as u128, age.as_micros()))
-        };
-        let Some((bytes, age)) = self.peers.process(node).and_then(progress) else {
-            return false;
-        };
-        let then = now.before(self.config.timing.hold);
-        self.peers
-            .processes()
-            .filter(|process| process.catch_up.incoming.is_catching_up(then))
-            .filter_map(progress)
-            .any(|(other_bytes, other_age)| {
-                let keeps_up = other_bytes * age * OVERTAKING_FACTOR >= bytes * other_age;
-                other_bytes > bytes && (keeps_up || !holds!("faster-transfer-overtakes"))
-            })
     }
 
     /// Returns the sender and the size in bytes of the largest staged transfer.

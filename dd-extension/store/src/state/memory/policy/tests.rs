@@ -47,7 +47,6 @@ impl Readings {
     fn staging(mut self, megabytes: u64) -> Self {
         self.staged = Some(Staged {
             bytes: megabytes * MB,
-            other_bytes: 0,
             values: 1000,
             events: megabytes * 20_000,
             sender_has_all: true,
@@ -265,29 +264,6 @@ fn each_reconciliation_that_does_not_fit_halves_a_cache() {
     assert_eq!(run.step(small).reconciliation, Reconciliation::Continue);
     small.staged.as_mut().unwrap().values = 500_000;
     assert_ne!(run.step(small).reconciliation, Reconciliation::Continue);
-}
-
-#[test]
-fn a_running_node_with_little_data_gives_up_one_of_two_transfers_that_do_not_fit() {
-    let reader = Readings {
-        is_reader: true,
-        ..store(20, 91)
-    };
-    let outcomes = [
-        (reader, Reconciliation::Continue),
-        (cache(20, 91), Reconciliation::RetryAfter(CACHE_RETRY_DELAY)),
-        (store(20, 91), Reconciliation::RetryAfter(RETRY_DELAY)),
-        (store(0, 91).starting(), Reconciliation::Continue),
-    ];
-    for (readings, outcome) in outcomes {
-        let next = |readings: &Readings| Policy::default().next(at(0), readings).reconciliation;
-        let mut readings = readings.staging(70);
-        assert_eq!(next(&readings), Reconciliation::Continue);
-        readings.staged.as_mut().unwrap().other_bytes = 30 * MB;
-        assert_eq!(next(&readings), outcome);
-        readings.resident = 170 * MB;
-        assert_eq!(next(&readings), Reconciliation::Continue);
-    }
 }
 
 #[test]
