@@ -524,6 +524,28 @@ fn nodes_that_dropped_their_data_do_not_catch_up_from_each_other() {
 }
 
 #[test]
+fn a_node_that_drops_its_data_twice_waits_for_both_drops() {
+    let mut net = cluster(&THREE);
+    net.disconnect("a", "b");
+    net.disconnect("c", "b");
+    set(&mut net, "a", "paid", 100, None);
+    net.run_millis(SECOND);
+    for number in [2, 3] {
+        let (dropped, now) = (net["c"].context().clone(), net.now);
+        let id = node("c").incarnation(number, 0);
+        let next = net["c"].reset(id, 1000 + number, now);
+        net.put(next);
+        net["c"].require_for_catch_up(dropped);
+        net.connect("b", "c");
+        net.run_millis(60 * SECOND);
+        assert!(!net["c"].is_caught_up() && !stores(&net, "c", "paid"));
+    }
+    net.connect("a", "c");
+    net.run_millis(20 * SECOND);
+    assert!(net["c"].is_caught_up() && stores(&net, "c", "paid"));
+}
+
+#[test]
 fn a_majority_waits_once_for_a_slow_member_and_again_when_it_has_recovered() {
     let mut net = cluster(&THREE);
     press(&mut net, "a");
