@@ -3,9 +3,13 @@
 //! A replica that catches up under load needs several transfers, each shorter than the last. One
 //! that follows its peers' pushes spends next to no time in transfers. We therefore look for
 //! periods that are busy with transfers, while those don't get shorter.
+//!
+//! Periodic batches look the same, so the count starts over whenever the replica has been current for
+//! a moment.
 
 use std::time::Duration;
 
+use crdt_core::holds;
 use dd_gossip_types::Time;
 
 /// The minimum length of a period. A period is extended until a transfer in progress has ended.
@@ -25,14 +29,29 @@ pub(crate) struct TransferHistory {
     /// The longest transfer of the last period that made progress. `None` after an idle period.
     best: Option<Duration>,
     periods_without_progress: u32,
+    /// When the last transfer ended.
+    ended_at: Time,
 }
 
 impl TransferHistory {
     /// Records a transfer that began at `began` and has just ended.
     pub(crate) fn record(&mut self, now: Time, began: Time) {
+        self.ended_at = now;
         self.total += now.since(began);
         self.longest = self.longest.max(now.since(began));
         self.end_period_if_due(now);
+    }
+
+    /// Records that the replica lacks nothing that it knows of. That is also true between two
+    /// transfers that follow each other, so it only counts once none has ended for `min_rest`.
+    pub(crate) fn record_current(&mut self, now: Time, min_rest: Duration) {
+        if now >= self.ended_at + min_rest && holds!("current-node-is-not-lagging") {
+            self.periods_without_progress = 0;
+        }
+    }
+
+    pub(crate) fn is_counting(&self) -> bool {
+        self.periods_without_progress > 0
     }
 
     /// Ends the period if it is long enough. A transfer in progress counts towards the next one.

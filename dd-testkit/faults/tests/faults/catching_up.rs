@@ -165,6 +165,21 @@ fn read_replica_catches_up() {
     });
 }
 
+/// Each batch is too large for a push, and its sync takes a third of the time until the next.
+#[test]
+fn member_that_has_each_periodic_batch_is_not_reported() {
+    Scenario::new(2).run(async |cluster| {
+        let (writer, member) = (store(cluster, 0).await, store(cluster, 1).await);
+        cluster.limit_downlink(Some(1), BYTES_PER_SEC / 4, LATENCY);
+        for batch in 0..12 {
+            (0..8000).for_each(|n| set(&writer, n, 30 + batch % 2));
+            cluster.wait(5).await;
+            assert_eq!(context(&member), context(&writer));
+            assert!(!reports_endless_syncs(&member), "after batch {batch}");
+        }
+    });
+}
+
 /// A source under memory pressure keeps no tombstones for its read replica.
 #[test]
 fn read_replica_that_keeps_reconciling_is_reported_until_it_catches_up() {
