@@ -116,6 +116,14 @@ impl Replica {
         self.core.abandon_transfers()
     }
 
+    /// Abandons the transfers to read replicas that are slower than the writes. Call this repeatedly
+    /// while memory is short. Returns their receivers, each with the delay before its next transfer.
+    /// This has no stable API.
+    #[doc(hidden)]
+    pub fn abandon_slow_transfers(&mut self, now: Time) -> Vec<(NodeId, std::time::Duration)> {
+        self.core.abandon_slow_transfers(now)
+    }
+
     /// Discards the [staged transfer](MemoryReadings::staged) from `node` because it does not fit
     /// in memory, and requests no events from that peer until `retry_at`.
     ///

@@ -102,7 +102,7 @@ impl Core {
         MemoryReadings {
             is_sending: self.is_sending(),
             events: self.keys.context().len(),
-            bytes_changed: self.keys.bytes_written() + self.counts.bytes_received,
+            bytes_changed: self.bytes_changed(),
             staged: self
                 .largest_staged()
                 .map(|(sender, bytes)| StagedTransfers {
@@ -114,6 +114,11 @@ impl Core {
                 }),
             lacks_room_to_catch_up: self.lacks_room_to_catch_up(),
         }
+    }
+
+    /// Returns [`MemoryReadings::bytes_changed`].
+    pub(super) fn bytes_changed(&self) -> u64 {
+        self.keys.bytes_written() + self.counts.bytes_received
     }
 
     fn is_sending(&self) -> bool {

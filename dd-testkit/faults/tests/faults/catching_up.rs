@@ -197,6 +197,37 @@ fn read_replica_that_keeps_reconciling_is_reported_until_it_catches_up() {
     });
 }
 
+/// Writes `percent` of [`BYTES_PER_SEC`] to a cache that is near its ceiling, while a new read replica
+/// loads over a link of `bytes_per_sec`. Returns whether it is ready, and the transfers given up.
+fn load_from_full_cache(bytes_per_sec: u64, percent: u64) -> (bool, u64) {
+    let mut outcome = None;
+    Scenario::new(2)
+        .configure(|config| config.cache = &[(0, "key:")])
+        .run(async |cluster| {
+            let mut load = Load::new(cluster).await;
+            (0..2).for_each(|node| cluster.set_resident_percent(node, 82));
+            cluster.limit_downlink(None, bytes_per_sec, LATENCY);
+            let script = async |reader: &Store| {
+                load.run(percent, 40, reader).await;
+                let given_up = load.writers.iter().map(|it| it.status().unwrap());
+                let given_up = given_up.map(|it| it.replica.counts.sessions_broken).sum();
+                outcome = Some((reader.is_ready(), given_up));
+                cluster.wait(90).await;
+                assert_eq!(context(reader), context(&load.writers[0]));
+            };
+            cluster.with_reader(script).await;
+            (0..2).for_each(|node| cluster.set_resident_percent(node, 0));
+        });
+    outcome.unwrap()
+}
+
+#[test]
+fn cache_gives_up_a_slow_read_replica_with_a_backoff() {
+    let (is_ready, given_up) = load_from_full_cache(BYTES_PER_SEC / 10, 40);
+    assert!(!is_ready && (2..=4).contains(&given_up), "{given_up}");
+    assert_eq!(load_from_full_cache(BYTES_PER_SEC, 40), (true, 0));
+}
+
 /// Without a bound, the tombstones for the read replica would take more than the memory limit.
 #[test]
 fn stalled_read_replica_causes_no_eviction_or_refused_write() {
