@@ -355,6 +355,50 @@ fn quorums_soon_route_around_any_broken_links_between_regions() {
     }
 }
 
+#[test]
+fn a_short_outage_of_all_links_between_regions_changes_no_gateway() {
+    let mut net = two_regions();
+    let before = gateways(&mut net);
+    let (source, gateway) = before[0];
+    let (near, far): (Vec<_>, Vec<_>) = ALL.iter().partition(|it| region(it) == region(gateway));
+    // The requests for a confirmation outrun the push.
+    net.pause_link(source, gateway);
+    insert(&mut net, source, "key", "x");
+    net[source].begin_confirm(ALL.len()).unwrap();
+    net.run_millis(5);
+    let links = pairs(&near, &far);
+    silence(&mut net, &links);
+    net.run_millis(3_000);
+    // The gateway's links return last.
+    let (late, early): (Vec<_>, Vec<_>) = links.iter().partition(|(a, _)| *a == gateway);
+    for links in [early, late] {
+        for (a, b) in links {
+            net.release(a, b);
+            net.release(b, a);
+        }
+        net.run_millis(100);
+    }
+    net.assert_equal();
+    assert_eq!(gateways(&mut net), before);
+}
+
+#[test]
+fn an_event_that_is_lost_with_its_writer_delays_no_quorum() {
+    for writer in ["x", "y", "z"] {
+        let mut net = two_regions();
+        let alive = Vec::from_iter(ALL.into_iter().filter(|it| *it != writer));
+        let (near, far) = alive.split_at(3);
+        silence(&mut net, &pairs(&[writer], far));
+        count(&mut net, writer, 1);
+        net[writer].begin_confirm(ALL.len()).unwrap();
+        net.run_millis(5);
+        silence(&mut net, &pairs(&[writer], near));
+        net.run_millis(2_000);
+        let times = [(); 8].map(|()| time_of_quorum(&mut net, &alive, "a", 5));
+        assert!(times.iter().sum::<u64>() <= 1_000, "{writer}: {times:?}");
+    }
+}
+
 /// Checks that a write forwarded by a region's gateway stays invisible until the writes it depends
 /// on have arrived from other nodes. A client could otherwise see an effect without its cause.
 #[test]

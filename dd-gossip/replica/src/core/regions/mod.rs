@@ -75,7 +75,7 @@ struct RemoteRegion {
     /// rank ahead of this node for that role.
     gateway: Option<NodeId>,
     before: u32,
-    /// If we are the gateway for this region: the remote member that pushes to us, and when we
+    /// If we are its gateway or a backup: the remote member that pushes to us, and when we
     /// chose it.
     source: Option<(NodeId, Time)>,
     /// The pending request for a remote member to confirm that it has our writes.
@@ -84,7 +84,7 @@ struct RemoteRegion {
     took: Option<Duration>,
     /// The time since which the region has been confirming our writes without a long delay.
     current_since: Option<Time>,
-    /// The oldest of the region's events that we know of, and may still lack.
+    /// An event that the region has, and that we may still lack.
     awaited: Option<Awaited>,
     /// Since when we act as a backup gateway, because the gateway has [stalled](stalls).
     backup_since: Option<Time>,
@@ -115,7 +115,7 @@ pub struct RegionStatus {
     pub lag: Option<Duration>,
     /// The local member that this node considers the gateway for the region.
     pub gateway: Option<NodeId>,
-    /// The remote member that pushes to this node, if this node is the gateway.
+    /// The remote member that pushes to this node, if this node is the gateway or a backup.
     pub source: Option<NodeId>,
 }
 

@@ -5,8 +5,9 @@
 //! events of that region which it lacks. It learns of them when a remote member reports its context or
 //! asks for a confirmation, or when a push depends on them.
 //!
-//! If none of the region's events arrives for a moment, the gateway changes its source to the member
-//! that has been heard, or else to the next. Any other member becomes a *backup gateway* a little later, by rank. It steps
+//! If none of the region's events arrives for a step, the member probes the region with a digest. An
+//! answer shows that the fault is not in all links, and names a member that can deliver. The gateway then
+//! makes that its source. Any other member becomes a *backup gateway* a little later, by rank. It steps
 //! down once a member of higher rank delivers again.
 //!
 //! A backlog must still cross only once, but its receiver forwards nothing until the end. A gateway
@@ -20,7 +21,7 @@ use dd_gossip_sync::wire::frame::SyncKind;
 use dd_gossip_types::{NodeId, Region, Time};
 
 use super::{Regions, RemoteRegion, gateway_rank};
-use crate::config::{Config, Timing};
+use crate::config::Timing;
 use crate::core::Core;
 use crate::core::incoming_sync::SMALL_BACKLOG;
 use crate::core::peer::control_queue::ControlFrame;
@@ -29,10 +30,14 @@ use crate::core::peer::{Peer, Process, RECEIVES_BACKLOG};
 /// Number of steps in [`Timing::hold`]. A step is about a round trip between regions, and the first
 /// ranks take over before a buffered push is given up.
 const STEPS_PER_HOLD: u32 = 4;
+/// The shortest step, for a `hold` of zero.
+const MIN_STEP: Duration = Duration::from_millis(1);
 /// Number of steps for which a gateway waits for its source.
 const SOURCE_STEPS: u32 = 2;
 /// Number of pushes on an event's way: to the source, to the gateway and to us.
 const HOPS: u32 = 3;
+/// Number of random members that are probed, besides the one that told us of the event.
+const RANDOM_PROBES: usize = 2;
 /// Number of cross-region comparison intervals for which we wait for an event while others arrive,
 /// for a gateway to reconnect after a partition, and for the next frame of a backlog.
 const OVERDUE_INTERVALS: u32 = 2;
@@ -41,32 +46,61 @@ const OVERDUE_INTERVALS: u32 = 2;
 #[derive(Clone, Debug)]
 pub(super) struct Awaited {
     event: Dot,
-    /// A member of the region that has the event, and can reach us.
+    /// The member of the region that has last shown that it has the event.
     holder: Option<NodeId>,
     since: Time,
     /// When a push last brought any event of the region, or `since`.
     progress_at: Time,
-    /// Whether a backlog was arriving at the last check. Its receiver needs time to forward it.
-    follows_backlog: bool,
+    /// When we last probed the region, and when `holder` was heard after that.
+    probed_at: Option<Time>,
+    heard_at: Option<Time>,
+}
+
+impl Awaited {
+    /// Returns when the stall began. Other events only postpone that for a while.
+    fn stalled_at(&self, timing: Timing) -> Time {
+        self.progress_at.min(self.since + overdue_time(timing))
+    }
+
+    /// Returns when we last probed the region during this stall.
+    fn probed_at(&self, timing: Timing) -> Option<Time> {
+        self.probed_at.filter(|at| *at >= self.stalled_at(timing))
+    }
+
+    /// Returns the member that has been heard during this stall.
+    fn live_holder(&self, timing: Timing) -> Option<&NodeId> {
+        let is_heard = self.heard_at >= Some(self.stalled_at(timing));
+        self.holder.as_ref().filter(|_| is_heard)
+    }
 }
 
 impl RemoteRegion {
-    /// Returns when we stop waiting for the awaited event.
-    fn deadline(&self, config: &Config) -> Option<Time> {
-        let (awaited, timing) = (self.awaited.as_ref()?, config.timing);
+    /// Returns for how long a stall may last before we take over.
+    fn patience(&self, timing: Timing) -> Duration {
         // The first ranks may not be waiting for anything, so the last must not take much longer.
         let turn = match self.backup_since {
             Some(_) => 0,
             None => self.before.checked_ilog2().map_or(0, |it| it + 1),
         };
-        let patience = step(timing) * (SOURCE_STEPS + turn) + timing.flush * HOPS;
-        let overdue = awaited.since + overdue_time(timing);
-        Some(awaited.progress_at.min(overdue) + patience)
+        step(timing) * (SOURCE_STEPS + turn) + timing.flush * HOPS
+    }
+
+    /// Returns when to probe the region or to take over, unless the awaited event has arrived.
+    fn deadline(&self, timing: Timing) -> Option<Time> {
+        let awaited = self.awaited.as_ref()?;
+        let stalled_at = awaited.stalled_at(timing);
+        Some(
+            match (awaited.live_holder(timing), awaited.probed_at(timing)) {
+                (Some(_), _) => stalled_at + self.patience(timing),
+                (None, Some(probed_at)) => probed_at + self.patience(timing),
+                (None, None) => stalled_at + step(timing) + timing.flush * HOPS,
+            },
+        )
     }
 }
 
 fn step(timing: Timing) -> Duration {
-    timing.hold / STEPS_PER_HOLD
+    MIN_STEP.max(timing.hold / STEPS_PER_HOLD)
 }
 
 fn overdue_time(timing: Timing) -> Duration {
@@ -74,6 +108,12 @@ fn overdue_time(timing: Timing) -> Duration {
 }
 
 impl Process {
+    /// Returns the event that the peer has asked us to confirm.
+    fn event_to_confirm(&self) -> Option<Dot> {
+        let (_, newest) = self.comparison.pending.filter(|(_, newest)| *newest > 0)?;
+        Some(Dot::new(self.replica, newest))
+    }
+
     /// Returns true if a sync from the peer is in progress, or a push that has taken over a step.
     fn sends_backlog(&self, now: Time, timing: Timing) -> bool {
         let incoming = &self.catch_up.incoming;
@@ -118,13 +158,39 @@ impl Core {
         }
     }
 
-    /// Starts to wait for the events that we lack and `node` has, if that is in another region.
+    /// Handles a frame in which `node` has shown which events it has, if it is in another region.
     pub(crate) fn await_remote_events(&mut self, now: Time, node: &NodeId) {
-        if let Some(peer) = self.peers.get(node).filter(|peer| peer.in_remote_region)
-            && let Some(region) = &peer.region
-            && !self.is_awaiting(region)
-            && let Some(event) = self.first_missing(peer)
+        let timing = self.config.timing;
+        let peer = self.peers.get(node).filter(|peer| peer.in_remote_region);
+        let Some((region, process)) =
+            peer.and_then(|it| it.region.as_ref().zip(it.process.as_ref()))
+        else {
+            return;
+        };
+        if self.is_awaiting(region)
+            && let Some(other) = self.regions.others.get_mut(region)
+            && let patience = other.patience(timing)
+            && let Some(awaited) = &mut other.awaited
         {
+            if awaited.probed_at(timing).is_none() || awaited.live_holder(timing).is_some() {
+                return;
+            }
+            let is_late = now >= awaited.stalled_at(timing) + patience;
+            let is_own = awaited.event.replica == process.replica;
+            if is_own || process.known.whole().contains(awaited.event) {
+                (awaited.holder, awaited.heard_at) = (Some(node.clone()), Some(now));
+                // All links may have been silent, so give the gateway its turn again.
+                if is_late && holds!("gateway-gets-its-turn-after-an-outage") {
+                    awaited.progress_at = now;
+                }
+                return self.schedule_stall_check();
+            }
+            // Unless the event was lost with its holder, keep waiting for that one.
+            if !is_late {
+                return;
+            }
+        }
+        if let Some(event) = self.first_missing(process) {
             self.await_event(now, &region.clone(), event, Some(node.clone()));
         }
     }
@@ -167,94 +233,116 @@ impl Core {
         }
     }
 
-    /// Ends the waits that are over, and takes over where their event has not arrived.
+    /// Takes the next step in the waits whose time has come.
     pub(super) fn check_stalls(&mut self, now: Time) {
         if self.regions.stall_check.is_none_or(|at| now < at) {
             return;
         }
-        let (config, others) = (&self.config, &self.regions.others);
-        let is_due = |other: &RemoteRegion| other.deadline(config).is_some_and(|at| at <= now);
+        let (timing, others) = (self.config.timing, &self.regions.others);
+        let is_due = |other: &RemoteRegion| other.deadline(timing).is_some_and(|at| at <= now);
+        let is_ready = |region: &Region, other: &RemoteRegion| {
+            let awaited = other.awaited.as_ref().filter(|_| self.is_awaiting(region));
+            awaited.is_some_and(|it| it.live_holder(timing).is_some())
+        };
         // One region's events may only be late because they depend on another's. Fetching them brings
         // those too, and would hide each time that the other gateway has stalled.
         let fetches = others
             .iter()
-            .any(|(region, other)| is_due(other) && self.is_awaiting(region))
+            .any(|(region, it)| is_due(it) && is_ready(region, it))
             && holds!("stalled-regions-are-taken-over-together");
-        let is_late = |it: &Awaited| fetches && now >= it.progress_at + step(config.timing);
         let due = others
             .iter()
-            .filter(|(_, it)| is_due(it) || it.awaited.as_ref().is_some_and(is_late));
+            .filter(|(region, it)| is_due(it) || fetches && is_ready(region, it));
         for region in Vec::from_iter(due.map(|(region, _)| region.clone())) {
-            self.end_wait(now, &region);
+            self.advance_wait(now, &region);
         }
+        self.schedule_stall_check();
+    }
+
+    fn schedule_stall_check(&mut self) {
         let others = self.regions.others.values();
-        self.regions.stall_check = others.filter_map(|it| it.deadline(&self.config)).min();
+        self.regions.stall_check = others
+            .filter_map(|it| it.deadline(self.config.timing))
+            .min();
     }
 
-    fn end_wait(&mut self, now: Time, region: &Region) {
-        let is_stalled = self.is_awaiting(region);
-        let has_backlog = is_stalled && self.is_backlog_arriving(now);
-        let Some(other) = self.regions.others.get_mut(region) else {
+    fn advance_wait(&mut self, now: Time, region: &Region) {
+        let is_stalled = self.is_awaiting(region) && self.members_of(region).next().is_some();
+        let has_backlog = is_stalled
+            && (self.is_backlog_arriving(now)
+                || self.has_healed_backlog(now, region) == Some(true));
+        let Some(slot) = self
+            .regions
+            .others
+            .get_mut(region)
+            .map(|it| &mut it.awaited)
+        else {
             return;
         };
-        if let Some(awaited) = other.awaited.as_mut().filter(|_| is_stalled)
-            && (std::mem::replace(&mut awaited.follows_backlog, has_backlog) || has_backlog)
-        {
-            (awaited.since, awaited.progress_at) = (now, now);
-            return;
-        }
-        if let Some(awaited) = other.awaited.take().filter(|_| is_stalled) {
-            self.take_over(now, region, awaited.holder);
-        }
-        for node in Vec::from_iter(self.members_of(region).map(|(peer, _)| peer.node.clone())) {
-            self.await_remote_events(now, &node);
-        }
-    }
-
-    /// Fetches the events of `region` ourselves from now on, from their `holder` if we know one.
-    fn take_over(&mut self, now: Time, region: &Region, holder: Option<NodeId>) {
-        let holder = holder.filter(|node| self.peers.has_said_hello(node));
-        let Some(holder) = holder.or_else(|| self.next_source(region)) else {
-            return;
-        };
-        if !self.is_caught_up() || !holds!("late-events-bypass-gateway") {
-            return;
-        }
-        if self.may_have_backlog(now, region) {
-            // The response tells us how much we lack.
-            if let Ok(process) = self.peers.process_mut(&holder) {
-                let is_unknown = process.catch_up.first_context.is_none();
-                process.control.add_if(is_unknown, ControlFrame::Digest);
+        if let Some(awaited) = slot.as_mut().filter(|_| is_stalled) {
+            if has_backlog {
+                (awaited.since, awaited.progress_at) = (now, now);
+                return;
             }
-            return;
+            let Some(holder) = awaited.live_holder(self.config.timing).cloned() else {
+                awaited.probed_at = Some(now);
+                let holder = awaited.holder.clone();
+                return self.probe_region(region, holder);
+            };
+            *slot = None;
+            self.take_over(now, region, &holder);
+        } else {
+            *slot = None;
         }
-        let Some(other) = self.regions.others.get_mut(region) else {
+        let next = self
+            .members_of(region)
+            .find_map(|(peer, process)| Some((self.first_missing(process)?, peer.node.clone())));
+        if let Some((event, holder)) = next {
+            self.await_event(now, region, event, Some(holder));
+        }
+    }
+
+    /// Makes `holder` and a few other members of `region` report their contexts, unless we have
+    /// already asked them.
+    fn probe_region(&mut self, region: &Region, holder: Option<NodeId>) {
+        let mut others = Vec::from_iter(self.members_of(region).map(|(peer, _)| peer.node.clone()));
+        others.retain(|node| Some(node) != holder.as_ref());
+        let mut probed = Vec::from_iter(holder);
+        for _ in 0..RANDOM_PROBES.min(others.len()) {
+            probed.push(others.swap_remove(self.rng.below(others.len())));
+        }
+        for node in probed {
+            if let Ok(process) = self.peers.process_mut(&node) {
+                let is_answered = process.comparison.digest.is_none();
+                process.control.add_if(is_answered, ControlFrame::Digest);
+            }
+        }
+    }
+
+    /// Fetches the events of `region` from `holder` from now on.
+    fn take_over(&mut self, now: Time, region: &Region, holder: &NodeId) {
+        let may_take_over = self.is_caught_up()
+            && self.peers.has_said_hello(holder)
+            && self.has_healed_backlog(now, region) == Some(false)
+            && holds!("late-events-bypass-gateway");
+        let other = self.regions.others.get_mut(region);
+        let Some(other) = other.filter(|_| may_take_over) else {
             return;
         };
         if other.gateway.as_ref() != Some(&self.config.node) {
             other.backup_since.get_or_insert(now);
         }
-        if !self.regions.is_gateway_for(&holder) {
+        if !self.regions.is_gateway_for(holder) {
             self.regions
                 .set_source(now, region, Some(holder.clone()), &mut self.peers);
         }
         let then = now.before(self.config.timing.retry);
-        if self.may_request_events(now, &holder)
-            && let Ok(process) = self.peers.process_mut(&holder)
+        if self.may_request_events(now, holder)
+            && let Ok(process) = self.peers.process_mut(holder)
             && !process.catch_up.is_under_way(then)
         {
             process.queue_context(now, true);
         }
-    }
-
-    /// Returns the member of `region` after our source there, so that each gets its turn.
-    fn next_source(&self, region: &Region) -> Option<NodeId> {
-        let source = self.regions.others.get(region)?.source.as_ref();
-        let members = self.members_of(region).map(|(peer, _)| peer);
-        let running = members.filter(|peer| peer.answers_probes());
-        let has_had_turn = |node: &NodeId| source.is_some_and(|(source, _)| node <= source);
-        let next = running.min_by_key(|peer| has_had_turn(&peer.node));
-        next.map(|peer| peer.node.clone())
     }
 
     fn await_event(&mut self, now: Time, region: &Region, event: Dot, holder: Option<NodeId>) {
@@ -266,9 +354,10 @@ impl Core {
             holder,
             since: now,
             progress_at: now,
-            follows_backlog: false,
+            probed_at: None,
+            heard_at: None,
         });
-        let times = [self.regions.stall_check, other.deadline(&self.config)];
+        let times = [self.regions.stall_check, other.deadline(self.config.timing)];
         self.regions.stall_check = times.into_iter().flatten().min();
     }
 
@@ -278,11 +367,9 @@ impl Core {
         awaited.is_some_and(|it| !self.keys.context().contains(it.event))
     }
 
-    /// Returns an event that the remote `peer` has, that we lack, and that is not from our region.
-    fn first_missing(&self, peer: &Peer) -> Option<Dot> {
-        let (process, here) = (peer.process.as_ref()?, self.keys.context());
-        let asked = process.comparison.pending.filter(|(_, newest)| *newest > 0);
-        let asked = asked.map(|(_, newest)| Dot::new(process.replica, newest));
+    /// Returns an event that the remote `process` has, that we lack, and that is not from our region.
+    fn first_missing(&self, process: &Process) -> Option<Dot> {
+        let (asked, here) = (process.event_to_confirm(), self.keys.context());
         asked.filter(|event| !here.contains(*event)).or_else(|| {
             let known = process.known.whole();
             let mut missing = known.without(here);
@@ -303,16 +390,17 @@ impl Core {
         self.peers.values().any(is_arriving) && holds!("gateway-announces-backlog")
     }
 
-    /// Returns true if `region` has only just become reachable, and we may lack many of its events.
-    /// The gateway may take longer to reconnect than we did.
-    fn may_have_backlog(&self, now: Time, region: &Region) -> bool {
+    /// Returns whether `region` has only just become reachable, and we lack many of its events. The
+    /// gateway may take longer to reconnect than we did. Returns `None` until we can tell.
+    fn has_healed_backlog(&self, now: Time, region: &Region) -> Option<bool> {
         let then = now.before(overdue_time(self.config.timing));
         let processes = || self.members_of(region).map(|(_, process)| process);
+        if processes().any(|it| it.since <= then) || !holds!("gateway-gets-time-to-reconnect") {
+            return Some(false);
+        }
         let reported = processes().filter(|it| it.catch_up.first_context.is_some());
         let missing = reported.map(|it| it.known.whole().difference(self.keys.context()).len());
-        processes().all(|process| process.since > then)
-            && missing.max().is_none_or(|most| most > SMALL_BACKLOG)
-            && holds!("gateway-gets-time-to-reconnect")
+        missing.max().map(|most| most > SMALL_BACKLOG)
     }
 
     /// Returns the connected members of `region`.
