@@ -173,7 +173,7 @@ mod slow {
         for (millis_per_frame, pause) in [(1, SECOND), (51, 0)] {
             let mut net = far_behind_two_writers();
             let staged = |net: &Net| net["c"].memory_readings().staged;
-            while staged(&net).map_or(0, |it| it.bytes) < 2_500_000 {
+            while staged(&net).map_or(0, |it| it.bytes) < 3_200_000 {
                 deliver_to_c(&mut net, "a", millis_per_frame);
             }
             net.run_millis(pause);
@@ -186,7 +186,7 @@ mod slow {
                     break;
                 }
             }
-            assert!((1_000_000..1_500_000).contains(&largest), "{largest}");
+            assert!((2_000_000..2_500_000).contains(&largest), "{largest}");
             net.release("a", "c");
             net.release("b", "c");
             net.converge();

@@ -35,6 +35,9 @@ const OVERTAKING_FACTOR: u128 = 2;
 /// A transfer that has stalled or was overtaken stays until another has staged its size divided by
 /// this. It may still resume meanwhile, and would then end first.
 const DISPLACING_DIVISOR: u128 = 8;
+/// The least that the other must have staged. Two senders with short pauses could otherwise keep
+/// displacing each other.
+const MIN_DISPLACING_BYTES: u128 = 2 * MAX_DUPLICATE_BYTES as u128;
 
 /// How far a staged transfer has got.
 #[derive(Clone, Copy)]
@@ -67,7 +70,7 @@ impl Progress {
 
     fn displaces(self, other: Self) -> bool {
         !other.keeps_up(self)
-            && self.bytes >= other.bytes / DISPLACING_DIVISOR
+            && self.bytes >= MIN_DISPLACING_BYTES.max(other.bytes / DISPLACING_DIVISOR)
             && holds!("stalled-transfer-is-discarded")
     }
 }
