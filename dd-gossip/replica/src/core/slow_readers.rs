@@ -10,10 +10,11 @@ use dd_gossip_types::{NodeId, Time};
 
 use crate::core::Core;
 use crate::core::outbound::frame_sizes;
+use crate::core::peer::Peer;
 
-/// Time for which a transfer is measured before it is judged, in units of
-/// [`Timing::hold`](crate::Timing::hold). That covers a few round trips.
-const MEASURED_HOLDS: u32 = 2;
+/// Age at which a transfer can be judged, in units of [`Timing::hold`](crate::Timing::hold). That
+/// covers a few round trips.
+const MIN_AGE_IN_HOLDS: u32 = 2;
 /// Delay before the next attempt. It doubles with each one that is given up, up to the maximum.
 const MIN_BACKOFF: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
@@ -21,7 +22,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// The speed of the transfers to a read replica.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TransferPace {
-    /// The beginning of the current measurement.
+    /// The totals when the current transfer began. A burst of writes must not condemn a transfer that
+    /// has been fast enough so far.
     start: Option<Sample>,
     /// Zero unless the last transfer was given up.
     backoff: Duration,
@@ -42,12 +44,13 @@ impl TransferPace {
         now >= self.retry_at || !holds!("slow-read-replica-backs-off")
     }
 
-    /// Returns whether the transfer has sent less than has changed, for at least `min_time`. If so,
+    /// Returns whether the transfer is `min_age` old, and has sent less than has changed. If so,
     /// postpones the next one.
-    fn is_too_slow(&mut self, sample: Sample, min_time: Duration) -> bool {
-        let start = self.start.filter(|start| start.sync == sample.sync);
-        let start = *self.start.insert(start.unwrap_or(sample));
-        if sample.at < start.at + min_time
+    fn is_too_slow(&mut self, sample: Sample, min_age: Duration) -> bool {
+        let Some(start) = self.start.filter(|start| start.sync == sample.sync) else {
+            return false;
+        };
+        if sample.at < start.at + min_age
             || sample.sent - start.sent >= sample.changed - start.changed
         {
             return false;
@@ -64,35 +67,47 @@ impl TransferPace {
 }
 
 impl Core {
+    /// Returns the current totals, if a transfer to the read replica `node` keeps a snapshot.
+    fn sample_transfer(&self, now: Time, node: &NodeId) -> Option<Sample> {
+        let outgoing = &self
+            .peers
+            .process(node)
+            .filter(|it| it.is_reader())?
+            .outgoing;
+        let sync = outgoing.sync.as_ref().filter(|it| it.needs_values())?;
+        Some(Sample {
+            sync: sync.id(),
+            at: now,
+            // Count each frame as full. A reconciliation sends small ones while it indexes its events.
+            sent: outgoing.partial_frames * frame_sizes(&self.config).chunk as u64,
+            changed: self.bytes_changed(),
+        })
+    }
+
+    /// Starts to measure the transfer to `node`, if that is new. Call this after each of its frames
+    /// but the last.
+    pub(super) fn measure_transfer(&mut self, now: Time, node: &NodeId) {
+        if let Some(sample) = self.sample_transfer(now, node)
+            && let Ok(process) = self.peers.process_mut(node)
+        {
+            let start = &mut process.outgoing.pace.start;
+            *start = start.filter(|it| it.sync == sample.sync).or(Some(sample));
+        }
+    }
+
     /// Implements [`Replica::abandon_slow_transfers`](crate::Replica::abandon_slow_transfers).
     pub(crate) fn abandon_slow_transfers(&mut self, now: Time) -> Vec<(NodeId, Duration)> {
-        let (changed, min_time) = (
-            self.bytes_changed(),
-            self.config.timing.hold * MEASURED_HOLDS,
-        );
-        // Count each frame as full. A reconciliation sends small ones while it indexes its events.
-        let frame_size = frame_sizes(&self.config).chunk as u64;
+        let min_age = self.config.timing.hold * MIN_AGE_IN_HOLDS;
+        let sample =
+            |peer: &Peer| Some((peer.node.clone(), self.sample_transfer(now, &peer.node)?));
         let mut abandoned = Vec::new();
-        for peer in self.peers.values_mut() {
-            let Some(process) = peer.process.as_mut().filter(|it| it.is_reader()) else {
-                continue;
-            };
-            let outgoing = &mut process.outgoing;
-            let sync = outgoing.sync.as_ref().filter(|it| it.needs_values());
-            let Some(sync) = sync.filter(|it| it.waits_since().is_none()) else {
-                outgoing.pace.start = None;
-                continue;
-            };
-            let sample = Sample {
-                sync: sync.id(),
-                at: now,
-                sent: outgoing.partial_frames * frame_size,
-                changed,
-            };
-            if outgoing.pace.is_too_slow(sample, min_time) {
-                (outgoing.sync, outgoing.base) = (None, None);
+        for (node, sample) in Vec::from_iter(self.peers.values().filter_map(sample)) {
+            if let Ok(process) = self.peers.process_mut(&node)
+                && process.outgoing.pace.is_too_slow(sample, min_age)
+            {
+                (process.outgoing.sync, process.outgoing.base) = (None, None);
                 process.wants_sync = true;
-                abandoned.push((peer.node.clone(), outgoing.pace.backoff));
+                abandoned.push((node, process.outgoing.pace.backoff));
             }
         }
         self.counts.sessions_broken += abandoned.len() as u64;
