@@ -134,7 +134,9 @@ impl Client {
             Some(open) => open,
             None => self.connect()?,
         };
-        if process.is_draining.get() {
+        // A spare node can become a stray after it has told this connection that it is loading.
+        let stray = self.world().stray(self.node);
+        if process.is_draining.get() || stray.is_some_and(|it| Rc::ptr_eq(&it, &process)) {
             return Err(Interrupted::Disconnected);
         }
         // Allow twice the timeout for `CL.THROTTLE`. It may wait for the node's current request for

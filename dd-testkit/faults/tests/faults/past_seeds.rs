@@ -117,3 +117,11 @@ fn a_node_that_returns_to_all_but_the_primary_may_take_over() {
     // The failover is not a promise. If it no longer happens, remove `had_partial_return` too.
     assert!((1..30).any(takes_over));
 }
+
+/// Two empty nodes follow a stray, and are wiped with it. Their clients must not have written there.
+#[test]
+fn clients_leave_a_node_that_becomes_a_stray() {
+    let report = dd_fault_test::run(1166).unwrap_or_else(|report| panic!("{report}"));
+    let has_follower = report.log.concat().contains("n4 has merged: Some(false)");
+    assert!(has_follower, "the seed has changed: {report}");
+}
