@@ -58,8 +58,12 @@ fn forces_detour(world: &World, fault: LastingFault, node: usize, others: &[usiz
         region(*other) == region(node)
             || members(node).count() == 1 && members(*other).all(|it| others.contains(&it))
     };
-    matches!(fault, LastingFault::BrokenLink | LastingFault::RegionLinks)
-        && others.iter().any(is_bypassed)
+    match fault {
+        LastingFault::BrokenLink | LastingFault::RegionLinks => others.iter().any(is_bypassed),
+        // It keeps feeding some regions, but the others can't ask it.
+        LastingFault::Deaf => members(node).count() == 1,
+        _ => false,
+    }
 }
 
 /// A fault of one node that leaves a healthy majority.
@@ -161,8 +165,10 @@ impl Nemesis {
     /// Keeps `fault` in place, checks the service meanwhile, and lets the cluster recover.
     pub(crate) async fn keep_fault(&mut self, fault: LastingFault, victim: Victim) {
         let world = Rc::clone(&self.world);
-        let service = Service::start(&world, CALM_TIME + FAULT_TIME);
-        self.hold(CALM_TIME).await;
+        // With regions, clients hold back their bursts until the gateways have recovered.
+        let calm_time = CALM_TIME * if world.settings.regions > 0 { 2 } else { 1 };
+        let service = Service::start(&world, calm_time + FAULT_TIME);
+        self.hold(calm_time).await;
         let elected = (world.primary(), service.leader());
         let (Some((primary, term)), Some(leader)) = elected else {
             return world.violation(
@@ -210,13 +216,11 @@ impl Nemesis {
             let has_handed_over = world.process(primary).is_some_and(|it| {
                 it.has_recently_handed_over() && world.had_broken_link(primary, it.started_at)
             });
-            let until = match has_handed_over {
-                true => Duration::MAX,
-                false => since + LINK_HANDOVER.end,
-            };
+            let end = since + LINK_HANDOVER.end + (demand.patience - PATIENCE);
+            let until = if has_handed_over { Duration::MAX } else { end };
             let far_end = [node, others[0]].into_iter().find(|end| *end != primary);
             demand.unlinked = far_end.map(|node| (node, until));
-            demand.port_outage = Some(since + LINK_HANDOVER.start..since + LINK_HANDOVER.end);
+            demand.port_outage = Some(since + LINK_HANDOVER.start..end);
         }
         self.begin_lasting(fault, node, &others).await;
         self.hold((since + FAULT_TIME).saturating_sub(world.now()))
