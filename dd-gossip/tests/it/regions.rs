@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdt_core::{OrSet, PnCounter};
-use dd_gossip::{Config, Damage, Event, Member, MemberState, Replica, Timing};
+use dd_gossip::{Config, Consistency, Damage, Event, Member, MemberState, Replica, Timing};
 use dd_gossip_sync::wire::frame::{Body, Frame};
 
 use crate::support::count;
@@ -352,6 +352,34 @@ fn quorums_soon_route_around_any_broken_links_between_regions() {
                 assert!(is_prompt, "{caller}, {links:?}, {has_timed_out}: {times:?}");
             }
         }
+    }
+}
+
+#[test]
+fn a_quorum_for_the_events_of_others_soon_asks_another_region_again() {
+    for is_broken in [false, true] {
+        let mut net = in_regions(
+            &ALL,
+            Timing {
+                exchange: Duration::from_secs(8),
+                ..Timing::default()
+            },
+        );
+        let (source, gateway) = gateways(&mut net)[0];
+        let is_neighbour = |it: &&str| *it != source && region(it) == region(source);
+        let caller = ALL.into_iter().find(is_neighbour).unwrap();
+        net.pause_link(source, gateway);
+        count(&mut net, source, 1);
+        net.run_millis(2);
+        let confirm = net[caller]
+            .begin_confirm_seen(Consistency::Majority { plus: 0, least: 0 })
+            .unwrap();
+        net.run_millis(if is_broken { 500 } else { 5 });
+        if !is_broken {
+            net.release(source, gateway);
+        }
+        net.run_millis(100);
+        assert!(net[caller].confirmed_by(confirm).len() >= 4, "{is_broken}");
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct ContextComparison {
     pub(crate) confirm: Option<ConfirmRequest>,
     /// The peer's pending confirmation request: its number and the newest event that we must have.
     pub(crate) pending: Option<(u64, u64)>,
+    /// When to compare again with a member of another region, for a write quorum.
+    pub(crate) repeat_at: Option<Time>,
 }
 
 /// A request for a peer to confirm that it has our events up to `newest`.

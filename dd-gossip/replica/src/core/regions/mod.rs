@@ -28,6 +28,7 @@ use dd_gossip_types::{NodeId, Region, Time};
 use dd_membership::Member;
 
 use self::stalls::Awaited;
+pub(crate) use self::stalls::step as stall_step;
 use crate::config::Config;
 use crate::core::Core;
 use crate::core::catch_up::Startup;

@@ -54,6 +54,9 @@ pub(super) struct Awaited {
     /// When we last probed the region, and when `holder` was heard after that.
     probed_at: Option<Time>,
     heard_at: Option<Time>,
+    /// Whether we have had to fetch events from any remote member since the probe. That also brings the
+    /// awaited event if others depend on it, and must not hide that its gateway has stalled.
+    was_fetched: bool,
 }
 
 impl Awaited {
@@ -99,7 +102,8 @@ impl RemoteRegion {
     }
 }
 
-fn step(timing: Timing) -> Duration {
+/// Returns the time after which an event from another region counts as late.
+pub(crate) fn step(timing: Timing) -> Duration {
     MIN_STEP.max(timing.hold / STEPS_PER_HOLD)
 }
 
@@ -147,7 +151,7 @@ impl Core {
                 continue;
             };
             if let Some(awaited) = &mut other.awaited {
-                awaited.progress_at = now;
+                (awaited.progress_at, awaited.was_fetched) = (now, false);
             }
             // Until its broken connection times out, the gateway forwards what it gets from others.
             other.backup_since.take_if(|since| {
@@ -192,6 +196,22 @@ impl Core {
         }
         if let Some(event) = self.first_missing(process) {
             self.await_event(now, &region.clone(), event, Some(node.clone()));
+        }
+    }
+
+    /// Keeps the stalled waits going, before we apply data that we have fetched from `node`.
+    pub(crate) fn record_fetch(&mut self, node: &NodeId) {
+        if !self.peers.in_remote_region(node) || !holds!("fetch-hides-no-stalled-gateway") {
+            return;
+        }
+        for awaited in self
+            .regions
+            .others
+            .values_mut()
+            .flat_map(|it| &mut it.awaited)
+        {
+            awaited.was_fetched |= awaited.probed_at(self.config.timing).is_some()
+                && !self.keys.context().contains(awaited.event);
         }
     }
 
@@ -240,19 +260,7 @@ impl Core {
         }
         let (timing, others) = (self.config.timing, &self.regions.others);
         let is_due = |other: &RemoteRegion| other.deadline(timing).is_some_and(|at| at <= now);
-        let is_ready = |region: &Region, other: &RemoteRegion| {
-            let awaited = other.awaited.as_ref().filter(|_| self.is_awaiting(region));
-            awaited.is_some_and(|it| it.live_holder(timing).is_some())
-        };
-        // One region's events may only be late because they depend on another's. Fetching them brings
-        // those too, and would hide each time that the other gateway has stalled.
-        let fetches = others
-            .iter()
-            .any(|(region, it)| is_due(it) && is_ready(region, it))
-            && holds!("stalled-regions-are-taken-over-together");
-        let due = others
-            .iter()
-            .filter(|(region, it)| is_due(it) || fetches && is_ready(region, it));
+        let due = others.iter().filter(|(_, other)| is_due(other));
         for region in Vec::from_iter(due.map(|(region, _)| region.clone())) {
             self.advance_wait(now, &region);
         }
@@ -282,6 +290,7 @@ impl Core {
         if let Some(awaited) = slot.as_mut().filter(|_| is_stalled) {
             if has_backlog {
                 (awaited.since, awaited.progress_at) = (now, now);
+                awaited.was_fetched = false;
                 return;
             }
             let Some(holder) = awaited.live_holder(self.config.timing).cloned() else {
@@ -356,6 +365,7 @@ impl Core {
             progress_at: now,
             probed_at: None,
             heard_at: None,
+            was_fetched: false,
         });
         let times = [self.regions.stall_check, other.deadline(self.config.timing)];
         self.regions.stall_check = times.into_iter().flatten().min();
@@ -364,7 +374,7 @@ impl Core {
     fn is_awaiting(&self, region: &Region) -> bool {
         let other = self.regions.others.get(region);
         let awaited = other.and_then(|other| other.awaited.as_ref());
-        awaited.is_some_and(|it| !self.keys.context().contains(it.event))
+        awaited.is_some_and(|it| it.was_fetched || !self.keys.context().contains(it.event))
     }
 
     /// Returns an event that the remote `process` has, that we lack, and that is not from our region.
