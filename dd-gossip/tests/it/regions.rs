@@ -323,39 +323,6 @@ fn time_of_quorum(net: &mut Net, all: &[&str], caller: &str, needed: usize) -> u
 }
 
 #[test]
-fn quorums_soon_route_around_any_broken_links_between_regions() {
-    let layouts: [(&[&str], usize); 2] = [(&ALL, 4), (&["a", "b", "g", "h", "x"], 3)];
-    for (all, needed) in layouts {
-        let timing = Timing::default();
-        for (caller, victim) in pairs(all, all).into_iter().filter(|(a, b)| a != b) {
-            let mut far = all.to_vec();
-            far.retain(|it| region(it) != region(victim) && *it != caller);
-            let cuts = far.chunks(1).chain([&far[..]]);
-            for (cut_off, has_timed_out) in cuts.flat_map(|it| [(it, false), (it, true)]) {
-                let (mut net, links) = (in_regions(all, timing), pairs(&[victim], cut_off));
-                match has_timed_out {
-                    true => cut(&mut net, &links),
-                    false => silence(&mut net, &links),
-                }
-                let times = [(); 12].map(|()| time_of_quorum(&mut net, all, caller, needed));
-                let hold = timing.hold.as_millis() as u64;
-                // Two regions without any link exchange their events through the third, on request.
-                let members = |of| all.iter().filter(move |it| region(it) == region(of));
-                let is_bridged = members(victim).count() == 1
-                    && (cut_off.iter()).any(|it| members(it).all(|it| cut_off.contains(it)));
-                let is_prompt = match is_bridged {
-                    true => times.iter().all(|it| *it <= 3 * hold),
-                    false => {
-                        times.iter().sum::<u64>() <= 4 * hold && times[8..].iter().sum::<u64>() < 20
-                    }
-                };
-                assert!(is_prompt, "{caller}, {links:?}, {has_timed_out}: {times:?}");
-            }
-        }
-    }
-}
-
-#[test]
 fn a_quorum_for_the_events_of_others_soon_asks_another_region_again() {
     for is_broken in [false, true] {
         let mut net = in_regions(
@@ -808,6 +775,45 @@ fn reset_replica_falls_back_to_other_nodes_if_its_source_leaves() {
 
 mod slow {
     use super::*;
+
+    #[test]
+    fn quorums_soon_route_around_any_broken_links_between_regions() {
+        let layouts: [(&[&str], usize); 2] = [(&ALL, 4), (&["a", "c", "g", "i", "x"], 3)];
+        for (all, needed) in layouts {
+            let timing = Timing::default();
+            for (caller, victim) in pairs(all, all).into_iter().filter(|(a, b)| a != b) {
+                let mut far = all.to_vec();
+                far.retain(|it| region(it) != region(victim) && *it != caller);
+                let cuts = far.chunks(1).chain([&far[..]]);
+                // After a rest, a gateway no longer waits for its source's next push, but fetches.
+                let variants = |it| [(it, false, 0), (it, true, 0), (it, false, 300)];
+                for (cut_off, has_timed_out, rest) in cuts.flat_map(variants) {
+                    let (mut net, links) = (in_regions(all, timing), pairs(&[victim], cut_off));
+                    match has_timed_out {
+                        true => cut(&mut net, &links),
+                        false => silence(&mut net, &links),
+                    }
+                    let times = [(); 12].map(|()| {
+                        net.run_millis(rest);
+                        time_of_quorum(&mut net, all, caller, needed)
+                    });
+                    let hold = timing.hold.as_millis() as u64;
+                    // Two regions without any link exchange their events through the third, on request.
+                    let members = |of| all.iter().filter(move |it| region(it) == region(of));
+                    let is_bridged = members(victim).count() == 1
+                        && (cut_off.iter()).any(|it| members(it).all(|it| cut_off.contains(it)));
+                    let is_prompt = match is_bridged {
+                        true => times.iter().all(|it| *it <= 3 * hold),
+                        false => {
+                            times.iter().sum::<u64>() <= 4 * hold
+                                && times[8..].iter().sum::<u64>() < 20
+                        }
+                    };
+                    assert!(is_prompt, "{caller}, {links:?}, {has_timed_out}: {times:?}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn backlog_crosses_once_per_region() {

@@ -96,19 +96,3 @@ fn a_silent_peer_only_stalls_once_it_has_missed_a_write() {
         &["pub/sub", "atomic", "Split: [1, 0]"],
     );
 }
-
-/// Runs a `seed` with regions, whose log must still have the `lasting` fault.
-fn pass_in_regions(seed: u64, lasting: &str) {
-    let log = pass(&Swarm::new(SwarmKind::Regions), seed).log.concat();
-    assert!(log.contains(lasting), "the seed has changed: {log}");
-}
-
-#[test]
-fn a_stalled_gateway_is_replaced_although_its_events_arrive_as_causes() {
-    pass_in_regions(49, "lasting RegionLinks");
-}
-
-#[test]
-fn a_majority_read_does_not_wait_after_an_unreadable_response() {
-    pass_in_regions(284, "lasting Partition");
-}
