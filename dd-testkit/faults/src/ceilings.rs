@@ -1,8 +1,9 @@
-//! Limits how much each excuse may cover in the default seeds, and in a campaign.
+//! Limits how much each excuse may cover, and how often each check may be excused, in the default seeds
+//! and in a campaign.
 //!
 //! An excuse that grows, through a change to the harness or the product, turns checks off without
-//! failing any. Each ceiling is about one and a half times the usual share, and more for an excuse
-//! with few samples, so that a new workload or a change in traffic does not reach it.
+//! failing any. A ceiling is up to one and a half times the usual share, and at most halfway from that
+//! to 100 %. It is higher if there are few samples, so that a change in traffic does not reach it.
 
 use crate::SwarmKind;
 use crate::checks::{Check, Excuse};
@@ -23,11 +24,11 @@ fn in_storms(excuse: Excuse, kind: SwarmKind) -> f64 {
         ("the node is cut off from the majority", SwarmKind::Registry) => 90.0,
         ("the node is cut off from the majority", _) => 55.0,
         // Gateways need many links, and nodes wait three times as long for a silent member.
-        ("a gateway may be changing", _) => 37.0,
+        ("a gateway may be changing", _) => 45.0,
         ("the links to a majority are too slow or busy", SwarmKind::Regions) => 52.0,
         ("the node is starting", SwarmKind::Regions) => 38.0,
-        ("the primary may be failing over", SwarmKind::Regions) => 93.0,
-        ("the primary may have been out of reach", SwarmKind::Regions) => 97.0,
+        ("the documented time to replace a gateway has not passed", _) => 12.0,
+        ("a link of the primary was broken for long", _) => 30.0,
         // A cut lasts for as long as QUIC may stay silent.
         ("the link is cut", SwarmKind::Quic) => 55.0,
         ("the read replica's source is down", SwarmKind::Quic) => 50.0,
@@ -62,10 +63,10 @@ fn classic(excuse: Excuse) -> f64 {
         "the command is WAIT" => 12.0,
         "the rate limiter may have to lease units" => 5.0,
         // These come from a few seeds only.
-        "the primary may be failing over" => 82.0,
-        "the primary may have been out of reach" => 90.0,
+        "a link of the primary was broken for long" => 20.0,
+        "another node has just been the primary" => 6.0,
+        "a member has rejoined, and probes anew" => 8.0,
         "the documented failover time has not passed" => 18.0,
-        "the role may be failing over" => 25.0,
         "a majority lost its memory" => 10.0,
         "a node with a lease may be out of reach" => 50.0,
         "the other members are not all connected" => 50.0,
@@ -89,6 +90,66 @@ fn classic(excuse: Excuse) -> f64 {
     }
 }
 
-pub(crate) fn of_check(_: Check, _: Option<SwarmKind>) -> (f64, f64) {
-    (100.0, 100.0)
+/// Returns the percentages of its attempts in which `check` may be excused, and may need that.
+pub(crate) fn of_check(check: Check, swarm: Option<SwarmKind>) -> (f64, f64) {
+    let name = check.to_string();
+    let row = CHECKS.iter().find(|(listed, ..)| *listed == name);
+    let (excused, needed) = match (row, swarm) {
+        (Some((_, _, excused, needed)), Some(SwarmKind::Regions)) => (*excused, *needed),
+        (Some((_, excused, _, needed)), _) => (*excused, *needed),
+        (None, _) => OTHER_CHECKS,
+    };
+    (excused.into(), needed.into())
 }
+
+/// How often a check that is not listed may be excused, and may need that.
+const OTHER_CHECKS: (u8, u8) = (25, 5);
+
+/// How often each check may be excused without regions and with them, and how often it may need that.
+#[rustfmt::skip]
+const CHECKS: &[(&str, u8, u8, u8)] = &[
+    ("blocking pops: a blocked client got no reply", 66, 38, 10),
+    ("blocking pops: a job did not arrive", 65, 90, 32),
+    ("cluster: a command waited without a reason", 38, 28, 17),
+    ("cluster: a majority call failed", 49, 49, 9),
+    ("cluster: a majority lacks events that were on its disks", 25, 25, 13),
+    ("cluster: a majority read missed a confirmed write", 25, 25, 6),
+    ("cluster: a node next to a majority is still starting", 91, 53, 89),
+    ("cluster: a pod became ready without the data", 25, 25, 12),
+    ("cluster: a ready node did not serve a command", 25, 25, 6),
+    ("cluster: a stop failed", 45, 45, 5),
+    ("cluster: a stray was refused although it could have merged", 25, 25, 11),
+    ("cluster: a write did not reach a connected node", 64, 94, 31),
+    ("cluster: connected nodes did not confirm a write", 51, 95, 20),
+    ("cluster: the leader was missing for too long", 68, 68, 24),
+    ("cluster: the majority did not return", 42, 42, 14),
+    ("cluster: the shared limit is closed", 79, 79, 16),
+    ("cluster: the writes of a pod that stopped cleanly are lost", 37, 37, 6),
+    ("extensions: an expired key was not announced in time", 54, 54, 25),
+    ("lasting fault: the primary port of a healthy node did not answer", 25, 25, 6),
+    ("lasting fault: the role had no leader", 25, 25, 9),
+    ("leadership: a healthy candidate with a majority did not get a leader", 91, 98, 12),
+    ("notifications: a delete was not notified", 62, 89, 10),
+    ("notifications: a write was not notified", 59, 88, 21),
+    ("presence: a connected node's service disappeared", 91, 98, 15),
+    ("presence: a silent node's service stayed for too long", 82, 47, 5),
+    ("primary: a healthy primary lost its term", 92, 93, 5),
+    ("primary: a node next to a majority did not answer", 88, 96, 34),
+    ("pub/sub: missed a message", 48, 86, 22),
+    ("quorum: a majority read failed", 63, 92, 20),
+    ("quorum: a majority write failed", 62, 94, 16),
+    ("rate limit layer: responded with 503 next to a majority", 64, 95, 29),
+    ("read replica: a write did not arrive", 79, 88, 41),
+    ("read replica: the read replica has no working source", 58, 27, 14),
+    ("rename: a rename did not arrive", 54, 91, 34),
+    ("scripts: a script's write did not arrive", 61, 89, 32),
+    ("sliding sessions: a session ended although it was extended", 42, 58, 10),
+    ("subscriptions: a write did not arrive", 74, 90, 25),
+    ("throttle: found no majority", 65, 94, 26),
+    ("throttle: granted less than the limit", 32, 25, 5),
+    ("trim: a trim did not arrive", 75, 75, 22),
+    ("web sessions: a change waited for a member that had missed a login", 82, 93, 22),
+    ("web sessions: a connected node accepted a session after its logout", 57, 85, 9),
+    ("web sessions: a connected node missed a login", 66, 93, 15),
+    ("web sessions: a request failed next to a majority", 69, 93, 27),
+];

@@ -66,3 +66,31 @@ fn one_unusual_seed_only_exceeds_a_ceiling_among_fixed_seeds() {
     assert_eq!(campaign.overused_excuses(), ["planted: 6.0 % > 3 %"]);
     assert!(campaign.significantly_overused_excuses().is_empty());
 }
+
+/// Returns what is too wide if each of `excuses` takes 2 % of a check, and is needed unless it `holds`.
+fn overused_by(excuses: &[&'static str], holds: bool) -> Vec<String> {
+    let (scope, failure) = ("planted", "a check failed");
+    let mut report = Report::default();
+    let tally = report.checks.entry(Check { scope, failure }).or_default();
+    for index in 0..100 {
+        tally.record(excuses.get(index / 2).copied(), holds);
+    }
+    let mut campaign = Campaign::default();
+    (0..10).for_each(|_| campaign.add(&report));
+    campaign.significantly_overused_excuses()
+}
+
+#[test]
+fn rare_excuses_add_up_in_both_shares_of_a_check() {
+    let excuses = Vec::from_iter("a b c d e f g h i j k l m".split(' '));
+    assert!(overused_by(&excuses[..12], true).is_empty());
+    assert_eq!(
+        overused_by(&excuses, true),
+        ["planted: a check failed: excused: 26.0 % > 25 %"]
+    );
+    assert!(overused_by(&excuses[..2], false).is_empty());
+    assert_eq!(
+        overused_by(&excuses[..3], false),
+        ["planted: a check failed: needed: 6.0 % > 5 %"]
+    );
+}
