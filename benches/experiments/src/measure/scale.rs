@@ -24,7 +24,7 @@ const FEW_PODS: usize = 10;
 /// and to all regions, and the catch-up traffic of a partitioned region.
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
-    /// Number of members. The tests in which all members write use a fifth as many nodes, the
+    /// Number of members. The tests of sessions and own keys use a fifth as many nodes, the
     /// region test twice as many, and the read replica test ten times as many
     #[arg(long, default_value_t = 500)]
     nodes: usize,
@@ -50,9 +50,7 @@ impl Scale {
         });
         let (nodes, few) = (self.nodes, self.nodes / 10);
         let failed = |error: String| anyhow!(error);
-        // The time that this takes grows with the cube of the number of nodes.
-        let busy = nodes / 5;
-        let all = wide::write(busy, busy, 3).map_err(failed)?;
+        let all = wide::write(nodes, nodes, 3).map_err(failed)?;
         let some = wide::write(nodes, few, 3).map_err(failed)?;
         let started = wide::start(nodes).map_err(failed)?;
         let share = |times: &[Duration]| {
@@ -65,7 +63,7 @@ impl Scale {
         let all_regions = regions::REGIONS.min(nodes / 5);
         for (of, measured, unit) in [
             (
-                format!("{busy} nodes overwrite once per second: sent per node"),
+                format!("{nodes} nodes overwrite once per second: sent per node"),
                 all.bytes / 1e3,
                 "kB/s",
             ),
