@@ -306,12 +306,12 @@ fn silence(net: &mut Net, links: &[(&str, &str)]) {
 fn time_of_quorum(net: &mut Net, all: &[&str], caller: &str, needed: usize) -> u64 {
     all.iter().for_each(|name| count(net, name, 1));
     net.run_millis(1);
-    let (read, mut write) = (net[caller].begin_refresh().unwrap(), None);
+    let (read, mut write) = (net[caller].begin_refresh().expect("there is room"), None);
     for millis in 0..60_000 {
         if write.is_none() && net[caller].refreshed_by(read).len() >= needed {
             net[caller].end_refresh(read);
             count(net, caller, 1);
-            write = Some(net[caller].begin_confirm(needed).unwrap());
+            write = Some(net[caller].begin_confirm(needed).expect("there is room"));
         }
         if let Some(write) = write.filter(|it| net[caller].confirmed_by(*it).len() >= needed) {
             net[caller].end_confirm(write);

@@ -209,7 +209,8 @@ fn load_from_full_cache(bytes_per_sec: u64, percent: u64) -> (bool, u64) {
             cluster.limit_downlink(None, bytes_per_sec, LATENCY);
             let script = async |reader: &Store| {
                 load.run(percent, 40, reader).await;
-                let given_up = load.writers.iter().map(|it| it.status().unwrap());
+                let status = |it: &Store| it.status().expect("the store runs");
+                let given_up = load.writers.iter().map(status);
                 let given_up = given_up.map(|it| it.replica.counts.sessions_broken).sum();
                 outcome = Some((reader.is_ready(), given_up));
                 cluster.wait(90).await;
@@ -218,7 +219,7 @@ fn load_from_full_cache(bytes_per_sec: u64, percent: u64) -> (bool, u64) {
             cluster.with_reader(script).await;
             (0..2).for_each(|node| cluster.set_resident_percent(node, 0));
         });
-    outcome.unwrap()
+    outcome.expect("the script has run")
 }
 
 #[test]

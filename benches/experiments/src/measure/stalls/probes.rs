@@ -50,7 +50,7 @@ pub(super) fn beside(
             });
         }
         let read = |at| Ok(store.read(&USAGE.key(at), |usage| _ = usage.value())?);
-        let update = |at| Ok(store.update(&USAGE.key(at), |usage| _ = usage.add(1))?);
+        let update = |at| Ok(store.update(&USAGE.key(at), |usage| usage.add(1))?);
         let nap = |_| {
             sleep(NAP);
             Ok(())
