@@ -24,7 +24,7 @@ fn in_storms(excuse: Excuse, kind: SwarmKind) -> f64 {
         ("the node is cut off from the majority", SwarmKind::Registry) => 90.0,
         ("the node is cut off from the majority", _) => 55.0,
         // Gateways need many links, and nodes wait three times as long for a silent member.
-        ("a gateway may be changing", _) => 45.0,
+        ("a gateway may be changing", _) => 37.0,
         ("the links to a majority are too slow or busy", SwarmKind::Regions) => 52.0,
         ("the node is starting", SwarmKind::Regions) => 38.0,
         ("the documented time to replace a gateway has not passed", _) => 12.0,
@@ -65,7 +65,6 @@ fn classic(excuse: Excuse) -> f64 {
         // These come from a few seeds only.
         "a link of the primary was broken for long" => 20.0,
         "another node has just been the primary" => 6.0,
-        "a member has rejoined, and probes anew" => 8.0,
         "the documented failover time has not passed" => 18.0,
         "a majority lost its memory" => 10.0,
         "a node with a lease may be out of reach" => 50.0,
