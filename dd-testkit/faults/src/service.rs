@@ -22,8 +22,11 @@ use crate::world::World;
 
 const ROLE: Role = Role::new("lasting").allow_token_reset();
 const REGISTRY: OwnedKeys<LwwRegister<bool>> = Keys::owned("lasting-service/");
+const WRITTEN: OwnedKeys<LwwRegister<bool>> = Keys::owned("lasting-writes/");
 /// Delay between two calls to the port, and between two confirmations of the leader.
 const CALL_INTERVAL: Duration = Duration::from_millis(400);
+/// Delay between two local writes of a member with [`Writes::Steady`].
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 /// Time in which the port must reply, and in which a leader must have been confirmed again.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 /// Number of times that a call may wait for missing events to be requested from a third node.
@@ -64,6 +67,16 @@ pub(crate) struct Demand {
     pub(crate) port_outage: Option<Range<Duration>>,
     /// The same for the role.
     pub(crate) role_outage: Option<Range<Duration>>,
+}
+
+/// The local writes of each member during the fault.
+///
+/// Between regions, a broken link only delays a call once it has missed a write. The time for a change
+/// of gateway counts from the fault, so each member must write then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writes {
+    Once,
+    Steady,
 }
 
 /// A write to the primary port.
@@ -145,6 +158,30 @@ impl Service {
             });
         }
         service
+    }
+
+    /// Makes each member that runs write locally, for up to `duration`.
+    pub(crate) fn write_on_all(&self, writes: Writes, duration: Duration) {
+        for node in 0..self.world.size {
+            let Some(process) = self.world.process(node) else {
+                continue;
+            };
+            spawn_local(async move {
+                let writer = async {
+                    let store = process.store()?;
+                    // Both calls fail once the store has stopped.
+                    let key = store.own(&WRITTEN, node).ok()?;
+                    while store.update(&key, |it| it.set(&true)).is_ok() && writes == Writes::Steady
+                    {
+                        sleep(WRITE_INTERVAL).await;
+                    }
+                    Some(())
+                };
+                process
+                    .run(async { timeout(duration, writer).await.ok() })
+                    .await
+            });
+        }
     }
 
     /// Returns the node whose leadership was confirmed last.

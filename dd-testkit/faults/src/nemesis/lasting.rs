@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{Nemesis, ProcessFault};
-use crate::service::{Demand, PATIENCE, Service, detour_time};
+use crate::service::{Demand, PATIENCE, Service, Writes, detour_time};
 use crate::world::World;
 
 /// The name under which a report counts these episodes.
@@ -223,6 +223,10 @@ impl Nemesis {
             demand.port_outage = Some(since + LINK_HANDOVER.start..end);
         }
         self.begin_lasting(fault, node, &others).await;
+        if world.settings.regions > 0 {
+            let writes = [Writes::Once, Writes::Steady][self.rng.below(2)];
+            service.write_on_all(writes, FAULT_TIME);
+        }
         self.hold((since + FAULT_TIME).saturating_sub(world.now()))
             .await;
         service.check(&demand);
