@@ -13,6 +13,17 @@ fn silence(net: &mut Net, links: &[(&str, &str)]) {
 /// Writes on each of `all`. Returns the milliseconds until `caller` has read from and written to
 /// `needed` nodes.
 fn time_of_quorum(net: &mut Net, all: &[&str], caller: &str, needed: usize) -> u64 {
+    time_of_quorum_with_writers(net, all, &[], caller, needed)
+}
+
+/// The same, while the `writers` write every 100 ms.
+fn time_of_quorum_with_writers(
+    net: &mut Net,
+    all: &[&str],
+    writers: &[&str],
+    caller: &str,
+    needed: usize,
+) -> u64 {
     all.iter().for_each(|name| count(net, name, 1));
     net.run_millis(1);
     let (read, mut write) = (net[caller].begin_refresh().expect("there is room"), None);
@@ -25,6 +36,9 @@ fn time_of_quorum(net: &mut Net, all: &[&str], caller: &str, needed: usize) -> u
         if let Some(write) = write.filter(|it| net[caller].confirmed_by(*it).len() >= needed) {
             net[caller].end_confirm(write);
             return millis;
+        }
+        if millis % 100 == 99 {
+            writers.iter().for_each(|name| count(net, name, 1));
         }
         net.run_millis(1);
     }
@@ -117,6 +131,20 @@ fn an_event_that_is_lost_with_its_writer_delays_no_quorum() {
 
 mod slow {
     use super::*;
+
+    /// A source that is cut off from a neighbour still pushes its own events, and looks healthy.
+    #[test]
+    fn steady_writes_do_not_hide_a_broken_link_inside_a_region() {
+        let (all, timing) = (["a", "c", "g", "i", "x"], Timing::default());
+        for (caller, neighbour) in [("a", "c"), ("c", "a"), ("g", "i"), ("i", "g")] {
+            let mut net = in_regions(&all, timing);
+            silence(&mut net, &[(caller, neighbour)]);
+            let times =
+                [(); 8].map(|()| time_of_quorum_with_writers(&mut net, &all, &all, caller, 3));
+            let limit = 4 * timing.hold.as_millis() as u64;
+            assert!(times.iter().all(|it| *it <= limit), "{caller}: {times:?}");
+        }
+    }
 
     #[test]
     fn quorums_soon_route_around_any_broken_links_between_regions() {

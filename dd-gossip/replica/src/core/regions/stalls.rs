@@ -5,10 +5,13 @@
 //! events of that region which it lacks. It learns of them when a remote member reports its context or
 //! asks for a confirmation, or when a push depends on them.
 //!
-//! If none of the region's events arrives for a step, the member probes the region with a digest. An
+//! If such an event makes no progress for a step, the member probes the region with a digest. An
 //! answer shows that the fault is not in all links, and names a member that can deliver. The gateway then
 //! makes that its source. Any other member becomes a *backup gateway* a little later, by rank. It steps
 //! down once a member of higher rank delivers again.
+//!
+//! Only events that can be queued ahead of the awaited one count as progress. A source that is cut off
+//! from the writer keeps pushing newer events of the others.
 //!
 //! A backlog must still cross only once, but its receiver forwards nothing until the end. A gateway
 //! therefore announces a long transfer with [`RECEIVES_BACKLOG`], and the others wait for it. After a
@@ -16,7 +19,7 @@
 
 use std::time::Duration;
 
-use crdt_core::{Dot, holds};
+use crdt_core::{Context, Dot, holds};
 use dd_gossip_sync::wire::frame::SyncKind;
 use dd_gossip_types::{NodeId, Region, Time};
 
@@ -49,7 +52,9 @@ pub(super) struct Awaited {
     /// The member of the region that has last shown that it has the event.
     holder: Option<NodeId>,
     since: Time,
-    /// When a push last brought any event of the region, or `since`.
+    /// The events that we lacked and `holder` had, when it first answered a probe.
+    backlog: Option<Context>,
+    /// When a push last brought an event of the same writer or of `backlog`, or `since`.
     progress_at: Time,
     /// When we last probed the region, and when `holder` was heard after that.
     probed_at: Option<Time>,
@@ -60,6 +65,13 @@ pub(super) struct Awaited {
 }
 
 impl Awaited {
+    /// Returns true if the arrival of `event` shows that the awaited one is on its way.
+    fn is_progress(&self, event: Dot) -> bool {
+        event.replica == self.event.replica
+            || self.backlog.as_ref().is_some_and(|it| it.contains(event))
+            || !holds!("newer-events-hide-no-stall")
+    }
+
     /// Returns when the stall began. Other events only postpone that for a while.
     fn stalled_at(&self, timing: Timing) -> Time {
         self.progress_at.min(self.since + overdue_time(timing))
@@ -150,7 +162,9 @@ impl Core {
             else {
                 continue;
             };
-            if let Some(awaited) = &mut other.awaited {
+            if let Some(awaited) = &mut other.awaited
+                && events.iter().any(|event| awaited.is_progress(*event))
+            {
                 (awaited.progress_at, awaited.was_fetched) = (now, false);
             }
             // Until its broken connection times out, the gateway forwards what it gets from others.
@@ -183,6 +197,8 @@ impl Core {
             let is_own = awaited.event.replica == process.replica;
             if is_own || process.known.whole().contains(awaited.event) {
                 (awaited.holder, awaited.heard_at) = (Some(node.clone()), Some(now));
+                let lacked = || process.known.whole().difference(self.keys.context());
+                awaited.backlog.get_or_insert_with(lacked);
                 // All links may have been silent, so give the gateway its turn again.
                 if is_late && holds!("gateway-gets-its-turn-after-an-outage") {
                     awaited.progress_at = now;
@@ -362,6 +378,7 @@ impl Core {
             event,
             holder,
             since: now,
+            backlog: None,
             progress_at: now,
             probed_at: None,
             heard_at: None,
