@@ -1,4 +1,4 @@
-//! Tests the serde forms of deltas, contexts and replica ids, and merging encoded values.
+//! Tests the serde forms of states, deltas, contexts and replica ids, and merging encoded values.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use crdt_core::{
-    Causal, Context, Delta, Dot, DuplicateReplicaId, LoadError, MissingEvents, OrSet, ReplicaId,
+    Causal, CausalState, Context, Delta, Dot, DuplicateReplicaId, LoadError, MissingEvents, OrSet,
+    ReplicaId,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -147,4 +148,53 @@ fn a_failed_merge_encoded_changes_nothing() {
     let merged = ann.merge_encoded(&extended);
     assert!(matches!(merged, Err(LoadError::Decode(_))), "{merged:?}");
     assert_eq!(ann.encode(), before);
+}
+
+#[test]
+fn a_state_can_be_sent_after_tombstones_were_collected() {
+    let (mut ann, mut bob) = (numbers(1, &[1, 2]), empty::<Numbers>(2));
+    bob.merge_state(&ann.state()).unwrap();
+    for element in 2..2000 {
+        ann.update(|set| (set.insert(&element), set.remove(&element)))
+            .unwrap();
+    }
+    assert_eq!(ann.delta_since(bob.context()).err(), Some(MissingEvents));
+    for copy in round_trips(&ann.state()) {
+        assert_eq!(copy, ann.state());
+        assert_ne!(copy, bob.state());
+        let mut bob = bob.fork(replica(3)).unwrap();
+        bob.merge_state(&copy).unwrap();
+        assert!(bob.view().iter().eq([1]));
+    }
+}
+
+#[test]
+fn a_state_is_a_saved_value_without_peers() {
+    let (mut ann, mut bob) = (numbers(1, &[1, 2]), empty::<Numbers>(2));
+    ann.receive("a peer's name", &bob.sync_message("ann"))
+        .unwrap();
+    let mut encoded = postcard::to_allocvec(&ann.state()).unwrap();
+    let bytes: Vec<u8> = postcard::from_bytes(&encoded).unwrap();
+    let names_peer = |bytes: &[u8]| bytes.windows(6).any(|it| it == b"peer's");
+    assert!(names_peer(&ann.save()) && !names_peer(&bytes));
+    let loaded = Causal::<Numbers>::load(&bytes, replica(3)).unwrap();
+    assert_eq!(loaded.view(), ann.view());
+
+    for at in 0..encoded.len() {
+        encoded[at] ^= 1;
+        assert!(postcard::from_bytes::<CausalState<Numbers>>(&encoded).is_err());
+        encoded[at] ^= 1;
+    }
+    let json = serde_json::to_string(&CausalState::<Numbers>::default()).unwrap();
+    let error = json_error::<CausalState<OrSet<u64>>>(&json);
+    assert!(error.contains("a different type"), "{error}");
+}
+
+#[test]
+fn states_reveal_a_duplicate_id() {
+    let (mut state, other) = (numbers(1, &[1]).state(), numbers(1, &[2, 3]).state());
+    let error = Err(DuplicateReplicaId(replica(1)));
+    assert_eq!(state.merge(&other), error);
+    assert!(state.view().iter().eq([1]));
+    assert_eq!(empty::<Numbers>(1).merge_state(&other), error);
 }

@@ -9,8 +9,8 @@ use std::rc::Rc;
 
 use crdt_core::kernel::DotStore;
 use crdt_core::{
-    ApplyError, Causal, Context, Delta, DuplicateReplicaId, EditError, LoadError, MissingEvents,
-    ReplicaId, Timestamp,
+    ApplyError, Causal, CausalState, Context, Delta, DuplicateReplicaId, EditError, LoadError,
+    MissingEvents, ReplicaId, Timestamp,
 };
 
 use super::AnyDebug;
@@ -44,6 +44,9 @@ pub(crate) type AnyValue = Box<dyn Value>;
 /// A type-erased [`Delta`].
 pub(crate) type AnyDelta = Box<dyn Change>;
 
+/// A type-erased [`CausalState`].
+pub(crate) type AnyState = Box<dyn State>;
+
 /// The methods of [`Causal`], plus the specification of its type. Values and deltas passed as
 /// arguments must have the same underlying type.
 pub(crate) trait Value: Any {
@@ -56,6 +59,9 @@ pub(crate) trait Value: Any {
     fn forget(&mut self, others: &[Context]) -> usize;
     fn fork(&self, replica: ReplicaId) -> Result<AnyValue, DuplicateReplicaId>;
     fn encode(&self) -> Vec<u8>;
+    /// Returns the state, after a round trip through serde.
+    fn sent_state(&self) -> AnyState;
+    fn merge_state(&mut self, state: &AnyState) -> Result<(), DuplicateReplicaId>;
     /// Simulates a restart by encoding the replica and resuming it with the same id.
     fn resumed(&self) -> AnyValue;
 
@@ -75,6 +81,13 @@ pub(crate) trait Change: Any {
     fn is_empty(&self) -> bool;
     fn decompose(&self) -> Vec<AnyDelta>;
     fn encode(&self) -> Vec<u8>;
+}
+
+/// The methods of [`CausalState`].
+pub(crate) trait State: Any {
+    fn merged(&self, other: &AnyState) -> AnyState;
+    fn equals(&self, other: &AnyState) -> bool;
+    fn read(&self) -> Reading;
 }
 
 /// Creates an empty value of type `T` with the id `replica`.
@@ -126,6 +139,15 @@ impl<T: Subject> Value for Causal<T> {
         self.encode()
     }
 
+    fn sent_state(&self) -> AnyState {
+        let bytes = postcard::to_allocvec(&self.state()).expect("a state can be written");
+        Box::new(postcard::from_bytes::<CausalState<T>>(&bytes).expect("a valid encoding"))
+    }
+
+    fn merge_state(&mut self, state: &AnyState) -> Result<(), DuplicateReplicaId> {
+        self.merge_state(typed(&**state))
+    }
+
     fn resumed(&self) -> AnyValue {
         let resumed = Self::resume(&self.encode(), self.replica());
         Box::new(resumed.expect("a valid encoding"))
@@ -168,5 +190,22 @@ impl<T: Subject> Change for Delta<T> {
 
     fn encode(&self) -> Vec<u8> {
         self.encode()
+    }
+}
+
+impl<T: Subject> State for CausalState<T> {
+    fn merged(&self, other: &AnyState) -> AnyState {
+        let mut merged = self.clone();
+        let result = merged.merge(typed(&**other));
+        result.expect("the replica ids are distinct");
+        Box::new(merged)
+    }
+
+    fn equals(&self, other: &AnyState) -> bool {
+        self == typed::<Self>(&**other)
+    }
+
+    fn read(&self) -> Reading {
+        T::read(self.view())
     }
 }
