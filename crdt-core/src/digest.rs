@@ -10,7 +10,7 @@ use dd_crdt_kernel::{ChangeObserver, DotStore, EntryRef, ValueRef};
 use siphasher::sip::SipHasher13;
 
 /// Upper bounds for the heap bytes that an entry takes in addition to its path and payload.
-const ENTRY_OVERHEAD: usize = 64;
+pub(crate) const ENTRY_OVERHEAD: usize = 64;
 const BYTES_PER_SPARE_BYTE: usize = 8;
 
 /// Keeps the high half of a store's sum equal to the sum of the hashes of its live entries, and the

@@ -125,9 +125,9 @@ impl DotStore {
     }
 
     /// Like [`for_each_tombstone`](Self::for_each_tombstone), but skips those of overwrites.
-    pub fn for_each_counted_tombstone(&self, mut visit: impl FnMut(Tombstone)) {
-        self.each_tombstone(&[], None, Which::CountedAbove(0), &mut |_, tombstone| {
-            visit(tombstone);
+    pub fn for_each_counted_tombstone(&self, mut visit: impl FnMut(&[Name], Tombstone)) {
+        self.each_tombstone(&[], None, Which::CountedAbove(0), &mut |path, tombstone| {
+            visit(path, tombstone);
             ControlFlow::Continue(())
         });
     }

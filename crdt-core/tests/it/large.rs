@@ -418,15 +418,17 @@ mod slow {
     fn earlier_tombstones_count_towards_the_limit_of_a_standalone_removal() {
         let len = Limits::default().element;
         let mut views = Causal::<OrMap<String, PnCounter>>::new(replica(0));
-        let mut fill_and_clear = || {
+        let mut fill_and_clear = |id| {
             for n in 0..=MAX_CUT_NAMES / 2 / len {
                 let name = format!("{n:0>3}{}", "x".repeat(len - 3));
                 assert!(views.update(|views| views.entry(&name).add(1)).is_ok());
             }
+            // Under the same id, the tombstone would be collected for its size.
+            views = views.fork(replica(id)).expect("the id is new");
             views.update(|views| views.clear()).err()
         };
-        assert_eq!(fill_and_clear(), None);
-        let error = fill_and_clear();
+        assert_eq!(fill_and_clear(1), None);
+        let error = fill_and_clear(2);
         assert!(matches!(error, Some(EditError::CounterNamesTooLong { .. })));
     }
 }

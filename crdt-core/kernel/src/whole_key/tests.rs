@@ -109,7 +109,7 @@ impl Replica {
         copy.recompute_sum(&mut self.observer.clone());
         assert_eq!(copy.sum(), self.store.sum());
         let mut counted = 0;
-        self.store.for_each_counted_tombstone(|_| counted += 1);
+        self.store.for_each_counted_tombstone(|_, _| counted += 1);
         assert_eq!(counted, self.store.tombstone_count());
         let mut w = Writer::new();
         self.store.encode_whole(&mut w);

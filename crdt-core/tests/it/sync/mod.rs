@@ -4,6 +4,7 @@ mod balancer;
 mod divergence;
 mod formats;
 mod journal;
+mod large_tombstones;
 mod model;
 mod peers;
 mod traffic;

@@ -1,6 +1,6 @@
 //! Small requests that would take a lot of memory, because they repeat a long name.
 
-use crdt_core::{FileWrite, OrMap, OrSet};
+use crdt_core::{FileWrite, OrMap, OrSet, PnCounterMap};
 
 use super::*;
 
@@ -51,12 +51,18 @@ mod slow {
     #[tokio::test(start_paused = true)]
     async fn the_names_of_tombstones_count() {
         let cluster = one_node(StoreConfig::default()).await;
-        let (node, mut phone) = (open::<Tags>(&cluster.store("a")), device(1));
-        // A value keeps as many tombstones as it has entries.
-        tag(&mut phone, 0..2 * CARDS, "short");
+        type Counts = OrMap<u32, PnCounterMap<String>>;
+        let (node, mut phone) = (open::<Counts>(&cluster.store("a")), device::<Counts>(1));
+        phone
+            .update(|all| all.entry(&0).entry("short").add(1))
+            .unwrap();
         sync(&mut phone, &node).unwrap();
         let long = "x".repeat(LONG_TAG);
-        tag(&mut phone, 0..CARDS, &long);
+        let added =
+            phone.update(|all| (0..CARDS).for_each(|it| all.entry(&it).entry(&long).add(1)));
+        added.unwrap();
+        // A device keeps large tombstones only if they have removed the increments of another ID.
+        phone = phone.fork(ReplicaId::new(2, 1)).unwrap();
         let removed = phone.update(|all| {
             (0..CARDS).for_each(|card| _ = all.entry(&card).remove(&long));
         });

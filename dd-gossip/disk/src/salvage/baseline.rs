@@ -48,7 +48,7 @@ impl Baseline {
         });
         // Also collect counter totals from tombstones. They are recorded there when increments are
         // reset, or taken over by a later incarnation.
-        state.for_each_counted_tombstone(|tombstone| {
+        state.for_each_counted_tombstone(|_, tombstone| {
             let cuts = tombstone.cuts.iter();
             let cuts = cuts.filter(|(key, _)| key.replica.node() == node_hash);
             runs.extend(cuts.map(|(key, cut)| (key.clone(), *cut)));
