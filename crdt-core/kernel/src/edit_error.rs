@@ -4,12 +4,18 @@ use dd_crdt_encoding::Name;
 
 use crate::size_limits::Limits;
 
+/// Number of bytes by which a list position can be longer than its neighbours, rounded up.
+const MAX_POSITION_GROWTH: usize = 64;
+
 /// The reason why an update was rejected. None of its changes were applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EditError {
-    /// A set element or map key is too long.
-    #[error("element or map key is too long: {len} bytes, the maximum is {max}")]
+    /// A set element, a map key or the position of a list element is too long.
+    #[error(
+        "element or map key is too long: {len} bytes, the maximum is {max}{}",
+        position_hint(*.len, *.max)
+    )]
     ElementTooLong {
         /// Encoded length of the element or key, in bytes.
         len: usize,
@@ -77,6 +83,18 @@ pub enum EditError {
     /// A payload could not be encoded.
     #[error("cannot encode the payload: {0}")]
     Payload(#[from] dd_crdt_encoding::payload::PayloadError),
+}
+
+/// Names the other possible cause, if a name of `len` bytes can be a list position that has just
+/// outgrown `max`.
+fn position_hint(len: usize, max: usize) -> &'static str {
+    match len.saturating_sub(max) <= MAX_POSITION_GROWTH {
+        true => {
+            "; in a list, this is the position after thousands of insertions between the two latest \
+             elements: use one list per section"
+        }
+        false => "",
+    }
 }
 
 impl Limits {

@@ -18,6 +18,7 @@ mod impossible_events;
 mod large;
 mod leaf;
 mod list;
+mod list_sections;
 mod nesting;
 mod partial_syncs;
 mod public_paths;
