@@ -6,12 +6,8 @@
 use core::hash::Hasher;
 
 use dd_crdt_encoding::Name;
-use dd_crdt_kernel::{ChangeObserver, DotStore, EntryRef, ValueRef};
+use dd_crdt_kernel::{ChangeObserver, DotStore, EntryRef, ValueRef, entry_size};
 use siphasher::sip::SipHasher13;
-
-/// Upper bounds for the heap bytes that an entry takes in addition to its path and payload.
-pub(crate) const ENTRY_OVERHEAD: usize = 64;
-const BYTES_PER_SPARE_BYTE: usize = 8;
 
 /// Keeps the high half of a store's sum equal to the sum of the hashes of its live entries, and the
 /// low half to the sum of their [sizes](entry_size).
@@ -57,20 +53,12 @@ impl ChangeObserver for Digest {
         if !self.is_current {
             return 0;
         }
-        let amount =
-            |entry| u128::from(hash_entry(path, entry)) << 64 | entry_size(path, entry) as u128;
+        let path_len = path.iter().map(|name| name.len()).sum();
+        let amount = |entry: EntryRef<'_>| {
+            u128::from(hash_entry(path, entry)) << 64 | entry_size(path_len, entry.value) as u128
+        };
         new.map_or(0, amount).wrapping_sub(old.map_or(0, amount))
     }
-}
-
-/// Returns the bytes that hashing `entry` reads, rounded up to what it can take in a tree. Unlike its
-/// real memory, this does not depend on how the tree was built.
-fn entry_size(path: &[Name], entry: EntryRef<'_>) -> usize {
-    let mut len: usize = path.iter().map(|name| name.len()).sum();
-    if let ValueRef::Bytes(bytes) = entry.value {
-        len += bytes.len();
-    }
-    ENTRY_OVERHEAD + len + len / BYTES_PER_SPARE_BYTE
 }
 
 fn hash_entry(path: &[Name], entry: EntryRef<'_>) -> u64 {

@@ -1,15 +1,19 @@
-//! Lets a server refuse a message or a file before it builds a tree from it.
+//! Lets a server refuse a message or a file before it decodes it.
 
 use dd_crdt_encoding::codec::{DecodeError, Reader};
-use dd_crdt_kernel::{Expansion, Unit};
+use dd_crdt_kernel::Expansion;
 
 use crate::{Context, VersionVector};
 
-/// Sees all events before they enter a tree. An error refuses them.
+/// The error with which a [`Guard`] refuses events.
+pub(crate) const REFUSED: DecodeError = DecodeError::Limit("size of the decoded value");
+
+/// Sees all events before they are decoded.
 ///
 /// This is a trait so that a program without a server does not link the code that counts.
 pub(crate) trait Guard {
-    fn check_unit(&mut self, unit: &Unit) -> Result<(), DecodeError>;
+    /// Checks an encoded unit. Fails with [`REFUSED`].
+    fn check_unit(&mut self, unit: Reader<'_>) -> Result<(), DecodeError>;
 
     /// Checks a whole value. `contents` starts at its floor.
     fn check_whole(&mut self, contents: Reader<'_>) -> Result<(), DecodeError>;
@@ -17,7 +21,7 @@ pub(crate) trait Guard {
 
 /// Refuses nothing.
 impl Guard for () {
-    fn check_unit(&mut self, _: &Unit) -> Result<(), DecodeError> {
+    fn check_unit(&mut self, _: Reader<'_>) -> Result<(), DecodeError> {
         Ok(())
     }
 
@@ -48,28 +52,25 @@ impl Allowance {
 
     /// Returns `true` if the events were refused.
     pub fn is_exceeded(&self) -> bool {
-        self.used.names > self.max.names || self.used.new_paths > self.max.new_paths
-    }
-
-    fn check(&self) -> Result<(), DecodeError> {
-        match self.is_exceeded() {
-            true => Err(DecodeError::Limit("size of the decoded value")),
-            false => Ok(()),
-        }
+        let (used, max) = (self.used, self.max);
+        used.names > max.names || used.new_paths > max.new_paths || used.new_size > max.new_size
     }
 }
 
 impl Guard for Allowance {
-    fn check_unit(&mut self, unit: &Unit) -> Result<(), DecodeError> {
+    fn check_unit(&mut self, unit: Reader<'_>) -> Result<(), DecodeError> {
         self.used.add(unit, &self.known);
-        self.check()
+        match self.is_exceeded() {
+            true => Err(REFUSED),
+            false => Ok(()),
+        }
     }
 
     fn check_whole(&mut self, mut contents: Reader<'_>) -> Result<(), DecodeError> {
-        // Otherwise the decoder fails before it builds anything, and reports why.
-        if VersionVector::decode(&mut contents).is_ok() {
-            self.used.add_encoded(contents, &self.known);
+        match VersionVector::decode(&mut contents) {
+            Ok(_) => self.check_unit(contents),
+            // The decoder fails before it builds anything, and reports why.
+            Err(_) => Ok(()),
         }
-        self.check()
     }
 }

@@ -240,6 +240,12 @@ impl End {
     }
 }
 
+/// Returns `true` if `file` has records after its saved value.
+pub(crate) fn has_records(file: &[u8]) -> bool {
+    let mut frames = Frames::new(file);
+    (0..2).all(|_| matches!(frames.next(), Ok(Some(_))))
+}
+
 /// Reads the output of `Causal::save` or `Causal::encode`.
 type Decode<'a> = &'a dyn Fn(&[u8], &mut dyn Guard) -> Result<(Untyped, Peers), LoadError>;
 
@@ -269,12 +275,9 @@ pub(crate) fn load(
         let record = frames
             .next()
             .and_then(|envelope| envelope.map(|it| Kind::Record.open(shape, it)).transpose());
-        let count = |unit: &_, store: &_| {
-            cost = cost.with_changes(unit, store);
-            guard.check_unit(unit)
-        };
+        let count = |unit: &_, store: &_| cost = cost.with_changes(unit, store);
         match record {
-            Ok(Some(record)) => replay.add(&mut value, record, offset, count)?,
+            Ok(Some(record)) => replay.add(&mut value, record, offset, guard, count)?,
             Ok(None) => break offset,
             Err(LoadError::Checksum) => {
                 let offset = offset as u64;

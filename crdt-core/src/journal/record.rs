@@ -27,6 +27,7 @@ use dd_crdt_kernel::{DotStore, Unit, UnitSum};
 use crate::checksummed::hash;
 use crate::collection::{Collector, collect_below_floor};
 use crate::context_index::ContextIndex;
+use crate::guard::Guard;
 use crate::saved_format::LoadError;
 use crate::sync::{MAX_SAVED_PEERS, Peers, decode_events, encode_events};
 use crate::untyped::Untyped;
@@ -89,7 +90,13 @@ impl Record<'_> {
         encode_events(self.unit, &index, &mut w)?;
         // A whole value from a faulty peer can have what no delta may, such as one event at two
         // paths.
-        decode_unit(Reader::new(&w.written()[start..]), &index, self.entries).ok()?;
+        decode_unit(
+            Reader::new(&w.written()[start..]),
+            &index,
+            self.entries,
+            &mut (),
+        )
+        .ok()?;
         Some(w.finish())
     }
 }
@@ -98,8 +105,9 @@ fn decode_unit(
     r: Reader<'_>,
     base: &ContextIndex<'_>,
     entries: &Context,
+    guard: &mut dyn Guard,
 ) -> Result<Unit, DecodeError> {
-    let unit = decode_events(r, base)?;
+    let unit = decode_events(r, base, guard)?;
     if !unit.dots().all(|dot| entries.contains(dot)) {
         return Err(DecodeError::Invalid("an event outside of the context"));
     }
@@ -167,7 +175,8 @@ impl<'a> Replay<'a> {
         value: &mut Untyped,
         mut r: Reader<'a>,
         offset: usize,
-        visit: impl FnOnce(&Unit, &DotStore) -> Result<(), DecodeError>,
+        guard: &mut dyn Guard,
+        visit: impl FnOnce(&Unit, &DotStore),
     ) -> Result<(), LoadError> {
         if r.array()? != self.context_hash.0.to_le_bytes() {
             let offset = offset as u64;
@@ -180,7 +189,7 @@ impl<'a> Replay<'a> {
         let collector = r.bytes()?;
         let peers = (0..r.count()?).map(|_| Ok((r.bytes()?, r.bytes()?)));
         let peers = peers.collect::<Result<Vec<_>, DecodeError>>()?;
-        let unit = decode_unit(r, &index, &entries)?;
+        let unit = decode_unit(r, &index, &entries, guard)?;
         let only_grows = |(id, seqs)| base.get(id).is_none_or(|old| old.is_subset(seqs));
         if !entries.seals().is_empty() || !entries.iter().all(only_grows) {
             return Err(DecodeError::Invalid("context of a record").into());
@@ -195,7 +204,7 @@ impl<'a> Replay<'a> {
         }
 
         self.context_hash = self.context_hash.with(base, &entries);
-        visit(&unit, &value.store)?;
+        visit(&unit, &value.store);
         self.events
             .apply_or_add(unit, base, &mut value.store, &mut value.digest);
         self.context.union(&entries);

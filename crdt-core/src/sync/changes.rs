@@ -24,6 +24,7 @@ use dd_crdt_kernel::{Limits, Unit};
 
 use crate::context_index::{ContextIndex, heap_bytes};
 use crate::delta::{check_unit, is_too_large};
+use crate::guard::Guard;
 use crate::{Context, ReplicaId};
 
 /// Maximum heap size in bytes of the implied entries of one message, beyond one copy of the
@@ -49,11 +50,15 @@ impl Changes {
     }
 
     /// Decodes the changes of a sender with the given `context`.
-    pub(super) fn decode(bytes: &[u8], context: &Context) -> Result<Self, DecodeError> {
+    pub(super) fn decode(
+        bytes: &[u8],
+        context: &Context,
+        guard: &mut dyn Guard,
+    ) -> Result<Self, DecodeError> {
         let index = ContextIndex::new(context);
         let mut r = Reader::new(bytes);
         let base = index.decode_context(&mut r)?;
-        let unit = decode_events(r, &index)?;
+        let unit = decode_events(r, &index, guard)?;
         if !unit.dots().all(|dot| context.contains(dot)) {
             return Err(DecodeError::Invalid("an event outside of the context"));
         }
@@ -104,6 +109,7 @@ pub(crate) fn encode_events(
 pub(crate) fn decode_events(
     mut r: Reader<'_>,
     index: &ContextIndex<'_>,
+    guard: &mut dyn Guard,
 ) -> Result<Unit, DecodeError> {
     let known = index.decode_positions(&mut r)?;
     let mut origins = decode_ids(&mut r)?;
@@ -114,6 +120,7 @@ pub(crate) fn decode_events(
     rest.raw(r.rest());
 
     let mut r = Reader::new(rest.written());
+    guard.check_unit(r.clone())?;
     let mut unit = Unit::decode(&mut r, &Limits::default())?;
     let (mut used, one_copy) = (0, LazyCell::new(|| heap_bytes(index.context)));
     for (_, tombstone) in &mut unit.tombstones {
@@ -192,7 +199,7 @@ mod tests {
     fn a_sender_writes_tombstones_beyond_the_limit_in_full() {
         let context = (0..IDS).map(dot).collect();
         let bytes = removals(ALLOWED + 1, &context).encode(&context).unwrap();
-        let decoded = Changes::decode(&bytes, &context).unwrap();
+        let decoded = Changes::decode(&bytes, &context, &mut ()).unwrap();
         assert!(decoded.unit == removals(ALLOWED + 1, &context).unit);
     }
 
@@ -206,7 +213,7 @@ mod tests {
             let mut bytes = removals(count, &Context::new()).encode(&context).unwrap();
             bytes.truncate(bytes.len() - count);
             bytes.extend(all.written().repeat(count));
-            assert_eq!(Changes::decode(&bytes, &context).err(), expected);
+            assert_eq!(Changes::decode(&bytes, &context, &mut ()).err(), expected);
         }
     }
 }

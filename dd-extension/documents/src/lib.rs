@@ -9,6 +9,7 @@
 // The modules, each of which only uses those below it. `docs/design/documents.md` has the rules.
 //
 // * `documents` and `subscription` are the public API.
+// * `large_requests` runs the large requests of the process one at a time.
 // * `shared_reads` reads a document once for all of its subscribers.
 // * `janitor` drops the late records of deleted documents, and merges concurrent compactions.
 // * `untyped` opens a document for one call, and stores what the call has changed.
@@ -21,6 +22,7 @@ mod cache;
 mod documents;
 mod error;
 mod janitor;
+mod large_requests;
 mod limits;
 mod merged;
 mod record;

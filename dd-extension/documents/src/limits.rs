@@ -2,8 +2,8 @@
 //!
 //! There are three checks, each before the work that it protects:
 //!
-//! 1. The length of a request, before it is decoded.
-//! 2. Its names and paths, before a tree is built from them.
+//! 1. The length of a request, before it is read.
+//! 2. Its names and new entries, which are counted in its encoding.
 //! 3. The size of the resulting draft, before that is encoded.
 //!
 //! None applies to records that are already in the store.
@@ -57,8 +57,9 @@ impl Limits {
         }
         let max = Expansion {
             names: len + stored.heap_bytes() + MAX_EXTRA_NAMES,
-            // With more, `check_draft` would fail even if the request removed all else.
             new_paths: size.saturating_add(self.max_size.saturating_mul(2)),
+            // With more, `check_draft` would fail even if the request removed all else.
+            new_size: size.max(self.max_size.saturating_mul(2)),
         };
         Ok(Allowance::new(max, stored.context()))
     }
@@ -67,7 +68,7 @@ impl Limits {
     pub(crate) fn check_allowance(self, allowance: &Allowance) -> Result<(), DocumentError> {
         check_names(allowance)?;
         match allowance.is_exceeded() {
-            true => Err(self.too_large(allowance.used.new_paths)),
+            true => Err(self.too_large(allowance.used.new_size)),
             false => Ok(()),
         }
     }

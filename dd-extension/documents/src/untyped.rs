@@ -71,16 +71,24 @@ impl UntypedDocuments {
         }
     }
 
+    /// Fails if the document at `key` can't be read, or inside a closure of the store or of an update.
+    /// Waiting for another call could deadlock there.
+    pub(crate) fn check_may_wait(&self, key: &Key<Records>) -> Result<(), DocumentError> {
+        self.stored(key).read()?;
+        match IS_OPEN.get() {
+            true => Err(StoreError::InsideClosure.into()),
+            false => Ok(()),
+        }
+    }
+
     /// Runs `call` on the document at `key`, after earlier calls on it have finished.
     pub(crate) fn open<R>(
         &self,
         key: &Key<Records>,
         call: impl FnOnce(&mut Document<'_>) -> Result<R, DocumentError>,
     ) -> Result<R, DocumentError> {
-        let stored = self.stored(key);
-        // This also fails inside a closure of the store, where waiting for the slot could deadlock.
-        stored.read()?;
-        let open = OpenSlot::new(self, key.as_str())?;
+        self.check_may_wait(key)?;
+        let (stored, open) = (self.stored(key), OpenSlot::new(self, key.as_str()));
         let mut copy = open.slot.lock();
         let current = copy.catch_up(&stored.read()?, &self.shape);
         let current = current.inspect_err(|error| {
@@ -227,13 +235,10 @@ struct OpenSlot<'a> {
 }
 
 impl<'a> OpenSlot<'a> {
-    /// Fails inside the closure of an update, where waiting for a slot could deadlock.
-    fn new(untyped: &'a UntypedDocuments, key: &'a str) -> Result<Self, StoreError> {
-        if IS_OPEN.replace(true) {
-            return Err(StoreError::InsideClosure);
-        }
+    fn new(untyped: &'a UntypedDocuments, key: &'a str) -> Self {
+        IS_OPEN.set(true);
         let slot = untyped.cache.slot(key);
-        Ok(Self { untyped, key, slot })
+        Self { untyped, key, slot }
     }
 }
 

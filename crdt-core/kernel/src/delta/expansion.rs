@@ -2,9 +2,10 @@
 //!
 //! The encoding stores a name once if it repeats under consecutive parents, but a tree has a copy
 //! under each. A small delta can therefore demand a lot of memory. It can also demand a lot of time,
-//! because a value's digest hashes the whole path of each entry.
+//! because a value's digest hashes the whole path of each entry. A decoded delta holds all those paths,
+//! so this reads the encoding.
 
-use alloc::vec::{self, Vec};
+use alloc::vec::Vec;
 use core::iter::Peekable;
 
 use dd_crdt_causality::{Context, Dot};
@@ -13,7 +14,12 @@ use dd_crdt_encoding::{Name, Path};
 
 use crate::delta::reader::{LeafSink, UnitReader};
 use crate::delta::sibling_codec::Group;
-use crate::{Entry, Limits, Tombstone, Unit};
+use crate::{Entry, Limits, Tombstone, ValueRef};
+
+/// An upper bound for the heap bytes that an entry takes in addition to its path and payload.
+pub const ENTRY_OVERHEAD: usize = 64;
+/// Number of bytes of paths and payloads for which a tree may keep one spare byte.
+const BYTES_PER_SPARE_BYTE: usize = 8;
 
 /// The sizes of a delta that its encoded length does not bound, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,69 +28,60 @@ pub struct Expansion {
     pub names: usize,
     /// The whole paths of the entries that the receiver has not seen.
     pub new_paths: usize,
+    /// The [sizes](entry_size) of those entries.
+    pub new_size: usize,
 }
 
 impl Expansion {
-    /// Adds the sizes of `unit`, for a receiver with the context `known`.
-    pub fn add(&mut self, unit: &Unit, known: &Context) {
-        let removed = unit.removals().map(|(path, _)| path.clone());
-        let mut counter = Counter::new(self, known, removed.collect());
-        for (path, entries) in &unit.adds {
-            counter.count_leaf(path, entries);
-        }
-        counter.finish();
-    }
-
-    /// Like [`add`](Self::add), for the encoded unit in `r`, which may have any number of paths.
+    /// Adds the sizes of the encoded unit in `r`, for a receiver with the context `known`. Keeps only
+    /// one path in memory at a time.
     ///
     /// A malformed unit counts up to its first error, because a decoder builds that much.
-    pub fn add_encoded(&mut self, mut r: Reader<'_>, known: &Context) {
-        let limits = Limits::default();
-        let Ok(mut reader) = UnitReader::new(&mut r, &limits, usize::MAX - 1) else {
+    pub fn add(&mut self, mut r: Reader<'_>, known: &Context) {
+        let (limits, mut again) = (Limits::default(), r.clone());
+        let open = |r| UnitReader::new(r, &limits, usize::MAX - 1);
+        let (Ok(mut reader), Ok(heads)) = (open(&mut r), open(&mut again)) else {
             return;
         };
-        let mut removed = Vec::new();
-        let heads = reader.stream_heads(|path, _| {
-            removed.push(path);
-            Ok(())
-        });
-        let mut counter = Counter::new(self, known, removed);
+        let mut counter = Counter {
+            total: self,
+            known,
+            removed: heads.removed_paths().peekable(),
+            previous: Vec::new(),
+        };
         // The decoder reports the error.
-        let _ = heads.and_then(|_| reader.leaves(&mut counter));
+        let _ = (reader.stream_heads(|_, _| Ok(()))).and_then(|_| reader.leaves(&mut counter));
         counter.finish();
     }
+}
+
+/// Returns the size that a live entry counts with, if its path has `path_len` bytes. That is what
+/// hashing it reads, rounded up to what it can take in a tree. Unlike its real memory, this does not
+/// depend on how the tree was built.
+#[inline]
+pub fn entry_size(path_len: usize, value: ValueRef<'_>) -> usize {
+    let len = match value {
+        ValueRef::Bytes(bytes) => path_len + bytes.len(),
+        ValueRef::Unit | ValueRef::Run(_) => path_len,
+    };
+    ENTRY_OVERHEAD + len + len / BYTES_PER_SPARE_BYTE
 }
 
 /// Visits the paths of entries and tombstones in order, so that a name that they share counts once.
-struct Counter<'a> {
+struct Counter<'a, I: Iterator> {
     total: &'a mut Expansion,
     known: &'a Context,
     /// The paths of the standalone tombstones that have yet to be counted.
-    removed: Peekable<vec::IntoIter<Path>>,
+    removed: Peekable<I>,
     previous: Vec<Name>,
 }
 
-impl<'a> Counter<'a> {
-    fn new(total: &'a mut Expansion, known: &'a Context, removed: Vec<Path>) -> Self {
-        Self {
-            total,
-            known,
-            removed: removed.into_iter().peekable(),
-            previous: Vec::new(),
-        }
-    }
-
-    fn count_leaf(&mut self, path: &[Name], entries: &[Entry]) {
-        self.visit(path);
-        let len = path.iter().map(|name| name.len()).sum();
-        for entry in entries {
-            self.count_path(entry.dot, len);
-        }
-    }
-
-    fn count_path(&mut self, dot: Dot, len: usize) {
+impl<I: Iterator<Item = Path>> Counter<'_, I> {
+    fn count_entry(&mut self, dot: Dot, path_len: usize, value: ValueRef<'_>) {
         if !self.known.contains(dot) {
-            self.total.new_paths = self.total.new_paths.saturating_add(len);
+            let total = &mut *self.total;
+            total.new_paths = total.new_paths.saturating_add(path_len);
+            total.new_size = total.new_size.saturating_add(entry_size(path_len, value));
         }
     }
 
@@ -112,9 +109,13 @@ impl<'a> Counter<'a> {
     }
 }
 
-impl LeafSink for Counter<'_> {
+impl<I: Iterator<Item = Path>> LeafSink for Counter<'_, I> {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError> {
-        self.count_leaf(&path, &entries);
+        self.visit(&path);
+        let len = path.iter().map(|name| name.len()).sum();
+        for entry in &entries {
+            self.count_entry(entry.dot, len, entry.value.as_ref());
+        }
         Ok(())
     }
 
@@ -122,7 +123,7 @@ impl LeafSink for Counter<'_> {
         self.visit(above);
         let len: usize = above.iter().map(|name| name.len()).sum();
         for (name, dot) in group.members() {
-            self.count_path(dot, len + name.len());
+            self.count_entry(dot, len + name.len(), ValueRef::Unit);
             self.total.names = self.total.names.saturating_add(name.len());
         }
         Ok(())

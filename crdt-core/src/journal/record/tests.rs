@@ -31,9 +31,8 @@ fn compare<T: Crdt>(file: &[u8]) -> usize {
         let record = Kind::Record.open(&Shape::of::<T>(), envelope).unwrap();
         let apply = |unit: &_, _: &_| {
             value.store.apply(unit, &mut ());
-            Ok(())
         };
-        replay.add(&mut ignored, record, 0, apply).unwrap();
+        replay.add(&mut ignored, record, 0, &mut (), apply).unwrap();
         value.store.merge_context(&replay.context, &replay.floor);
         records += 1;
     }

@@ -1,6 +1,6 @@
 //! The limit of `with_max_size`.
 
-use crdt_core::{OrMap, OrSet};
+use crdt_core::{FileWrite, OrMap, OrSet};
 use dd_testkit::Rng;
 
 use super::*;
@@ -49,8 +49,9 @@ async fn a_long_key_counts_for_each_element_below_it() {
     };
     add(0..80).unwrap();
     assert_too_large(add(80..100));
-    // These are refused before they are merged, so the error only counts the new paths.
-    let len = 1000 * (key.len() + size_of::<u32>());
+    // These are refused before they are merged, so the error only counts the new entries.
+    let path_len = key.len() + size_of::<u32>();
+    let len = 1000 * (64 + path_len + path_len / 8);
     let max = MAX_SIZE;
     assert_eq!(add(100..1080), Err(DocumentError::TooLarge { len, max }));
 }
@@ -159,4 +160,62 @@ async fn taking_turns_at_removing_bytes_and_entries_does_not_escape_the_limit() 
     replace(1200, 0).unwrap();
     assert_too_large(replace(1, 10 * MAX_SIZE));
     replace(1, MAX_SIZE).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_import_is_refused_before_it_is_decoded() {
+    // A node without the document gets the whole value.
+    for stored in [0, 1] {
+        let cluster = one_node(StoreConfig::default()).await;
+        let node = limited::<OrSet<u32>>(&cluster.store("a"));
+        let mut phone = device::<OrSet<u32>>(1);
+        let add = |phone: &mut Causal<OrSet<u32>>, numbers: std::ops::Range<u32>| {
+            let added = phone.update(|set| numbers.for_each(|it| _ = set.insert(&it)));
+            added.unwrap();
+        };
+        add(&mut phone, 0..stored);
+        sync(&mut phone, &node).unwrap();
+        add(&mut phone, 1..4001);
+        // The size of a merged draft would include its ID.
+        let (len, max) = (4000 * (64 + size_of::<u32>()), MAX_SIZE);
+        let error = DocumentError::TooLarge { len, max };
+        let request = phone.sync_message("server");
+        assert_eq!(node.sync(NAME, "phone", &request), Err(error.clone()));
+        assert_eq!(node.merge(NAME, &phone.save()), Err(error));
+        let response = node.sync_read_only(NAME, "phone", &request).unwrap();
+        assert!(response.has_ignored_edits);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_request_inside_an_update_fails_instead_of_waiting() {
+    let cluster = one_node(StoreConfig::default()).await;
+    let (node, mut phone) = (limited::<Notes>(&cluster.store("a")), device(1));
+    write(&mut phone, 1, &"x".repeat(80_000));
+    let inner = node.update(NAME, |_| node.merge(NAME, &phone.save()));
+    assert_eq!(inner, Ok(Err(dd_store::StoreError::InsideClosure.into())));
+    node.merge(NAME, &phone.save()).unwrap();
+    assert_eq!(keys(&node), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_that_a_record_of_a_file_removes_do_not_count() {
+    type Sets = OrMap<String, OrSet<u32>>;
+    let cluster = one_node(StoreConfig::default()).await;
+    let node = limited::<Sets>(&cluster.store("a"));
+    let (mut phone, long) = (device::<Sets>(1), "x".repeat(1000));
+    for (key, count) in [(&*long, 170), ("short", 1000)] {
+        let added = phone.update(|all| (0..count).for_each(|it| _ = all.entry(key).insert(&it)));
+        added.unwrap();
+    }
+    let first = phone.save_changes().unwrap();
+    phone.mark_saved(&first);
+    phone.update(|all| all.remove(&long)).unwrap();
+    let (FileWrite::Replace(saved), Some(FileWrite::Append { bytes, .. })) =
+        (first, phone.save_changes())
+    else {
+        panic!("the file has no record");
+    };
+    assert_too_large(node.merge(NAME, &saved));
+    node.merge(NAME, &[saved, bytes].concat()).unwrap();
 }

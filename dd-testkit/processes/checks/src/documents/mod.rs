@@ -1,6 +1,7 @@
 //! `cargo xtask documents`: sends costly requests to three real nodes, while another device keeps
 //! syncing a document of its own. Prints what each kind of request costs.
 
+mod imports;
 mod node;
 
 use std::fs;
@@ -11,7 +12,7 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use dd_extension::types::{Causal, ReplicaId};
+use dd_extension::types::{Causal, Crdt, ReplicaId};
 use dd_processes::{peak_resident, resident};
 use dd_testkit::free_address;
 use dd_testkit::process::{Process, node_command};
@@ -31,8 +32,8 @@ pub(crate) fn run() -> Result<()> {
     scope(|scope| {
         let bystander = scope.spawn(|| keep_syncing(&addresses, &is_over));
         println!("| Request | Size | Result | Response | Time | Memory | To each peer |");
-        // The largest comes last, because a node reuses the memory that it has freed.
-        let cases = [repeated_name, implied_ids, many_ids, runaway, many_paths];
+        // The imports come first, because they are limited by all the memory of a node.
+        let cases = [imports::run, repeated_name, implied_ids, many_ids, runaway];
         let result = cases.iter().try_for_each(|case| case(&mut nodes));
         is_over.store(true, Ordering::Relaxed);
         let joined = bystander
@@ -123,22 +124,6 @@ fn runaway(nodes: &mut Nodes) -> Result<()> {
     Ok(())
 }
 
-fn many_paths(nodes: &mut Nodes) -> Result<()> {
-    let mut device = Device::new("paths", 0);
-    device.tag(0..1, "short")?;
-    device.sync(nodes.addresses[0])?;
-    device.value.update(|board| {
-        let mut tags = board.entry(&0);
-        for number in 0..1_000_000_u32 {
-            let letters =
-                [18, 12, 6, 0].map(|shift| char::from(b'0' + (number >> shift & 63) as u8));
-            tags.insert(&String::from_iter(&letters));
-        }
-    })?;
-    let message = device.value.sync_message("server");
-    nodes.measure("A million tags", &device.head, &message, Status::Ignored)
-}
-
 /// A message names the earlier writers of an entry with a few bits, and a record lists them all.
 fn implied_ids(nodes: &mut Nodes) -> Result<()> {
     let mut device = Device::new("implied", 0);
@@ -202,24 +187,28 @@ fn id(number: u64) -> ReplicaId {
     ReplicaId::new((number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15), 1)
 }
 
-struct Device {
+struct Device<T = Board> {
     /// The names of the document and of this device.
     head: String,
-    value: Causal<Board>,
+    value: Causal<T>,
 }
 
 impl Device {
     fn new(document: &str, number: u64) -> Self {
-        Self {
-            head: format!("{document} {number}"),
-            value: Causal::new(id(number)),
-        }
+        Self::with_value(document, number, Causal::new(id(number)))
     }
 
     fn tag(&mut self, cards: Range<u32>, tag: &str) -> Result<()> {
         self.value
             .update(|board| cards.for_each(|card| _ = board.entry(&card).insert(tag)))?;
         Ok(())
+    }
+}
+
+impl<T: Crdt> Device<T> {
+    fn with_value(document: &str, number: u64, value: Causal<T>) -> Self {
+        let head = format!("{document} {number}");
+        Self { head, value }
     }
 
     /// Sends requests until the device is in sync, or its edits are refused.

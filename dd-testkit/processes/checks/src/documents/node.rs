@@ -10,7 +10,7 @@ use std::thread::spawn;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use dd_extension::documents::{DocumentError, Documents};
-use dd_extension::types::{OrMap, OrSet};
+use dd_extension::types::{Crdt, OrMap, OrSet};
 use dd_extension::{
     Cluster, ClusterConfig, Consistency, DistributedData, Identity, Store, StoreConfig,
 };
@@ -18,6 +18,13 @@ use tokio::runtime::Runtime;
 
 /// The tags of each card.
 pub(super) type Board = OrMap<u32, OrSet<String>>;
+
+/// A set below 24 maps. A decoded element has its whole path, so this is the most costly to decode.
+pub(super) type Deep = Eight<Eight<Eight<OrSet<u32>>>>;
+type Eight<T> = Two<Two<Two<Two<T>>>>;
+type Two<T> = OrMap<u8, OrMap<u8, T>>;
+/// The start of the names of the documents that have the type [`Deep`].
+pub(super) const DEEP: &str = "deep-";
 
 pub(super) const MAX_SIZE: usize = 4_000_000;
 const CACHE_SIZE: usize = 64 << 20;
@@ -69,13 +76,19 @@ impl DocumentsNode {
         let (_cluster, store) = runtime.block_on(self.start())?;
         let boards = Documents::new(&store, "board/", CACHE_SIZE).with_max_size(MAX_SIZE);
         let (listener, handle) = (TcpListener::bind(self.devices)?, runtime.handle().clone());
-        let service = (store.clone(), boards);
+        let deep = Documents::new(&store, "deep/", CACHE_SIZE).with_max_size(MAX_SIZE);
+        let service = (store.clone(), boards, deep);
         spawn(move || {
             for stream in listener.incoming() {
-                let ((store, boards), handle) = (service.clone(), handle.clone());
+                let ((store, boards, deep), handle) = (service.clone(), handle.clone());
                 let serve = move || {
                     let mut stream = stream?;
-                    let (status, response) = respond(&boards, &mut stream)?;
+                    let (mut reader, mut head) = (BufReader::new(&stream), String::new());
+                    reader.read_line(&mut head)?;
+                    let (status, response) = match head.starts_with(DEEP) {
+                        true => respond::<Deep>(&deep, &head, reader)?,
+                        false => respond::<Board>(&boards, &head, reader)?,
+                    };
                     handle.block_on(store.confirmed_seen(Consistency::majority()))?;
                     anyhow::Ok(stream.write_all(&[&[status as u8], &response[..]].concat())?)
                 };
@@ -107,9 +120,12 @@ impl DocumentsNode {
     }
 }
 
-fn respond(boards: &Documents<Board>, stream: &mut TcpStream) -> Result<(Status, Vec<u8>)> {
-    let (mut stream, mut head, mut request) = (BufReader::new(stream), String::new(), Vec::new());
-    stream.read_line(&mut head)?;
+fn respond<T: Crdt>(
+    boards: &Documents<T>,
+    head: &str,
+    mut stream: impl Read,
+) -> Result<(Status, Vec<u8>)> {
+    let mut request = Vec::new();
     let (name, device) = head.split_once(' ').context("no device")?;
     let max = boards.max_request_size() as u64;
     (&mut stream).take(max).read_to_end(&mut request)?;
