@@ -55,8 +55,9 @@ pub enum DocumentError {
     /// [size limit](crate::Documents::with_max_size) or the store's payload limit. Or its keys and
     /// elements would take 64 MiB more memory than the request and the stored document together.
     #[error(
-        "the document would have {len} bytes, and the maximum is {max}: remove data from it, split \
-         it, or raise `Documents::with_max_size` or the payload limit in `StoreConfig::limits`"
+        "the document would have {len} bytes, and the maximum is {max}: `Documents::size` tells \
+         whether removing data can help. Otherwise split the document, or raise \
+         `Documents::with_max_size` or the payload limit in `StoreConfig::limits`"
     )]
     TooLarge {
         /// The size in bytes that the document would have.

@@ -35,6 +35,7 @@ mod working_copy;
 
 pub use documents::{Documents, ReadOnlyResponse};
 pub use error::{DocumentError, MAX_UNMERGED_RECORDS, Unmerged};
+pub use limits::DocumentSize;
 pub use subscription::DocumentSubscription;
 
 const LOG_TARGET: &str = "dd_extension::documents";

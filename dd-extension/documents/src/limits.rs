@@ -25,6 +25,27 @@ const MAX_EXTRA_NAMES: usize = 64 << 20;
 /// That is enough for a tombstone and a new replica ID.
 const MAX_GROWTH_PER_REMOVAL: usize = 1024;
 
+/// The result of [`Documents::size`](crate::Documents::size), in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DocumentSize {
+    /// The size that counts towards the [limit](crate::Documents::with_max_size).
+    pub total: usize,
+    /// The part of `total` that neither removing data nor compacting can free: the replica IDs, and
+    /// the keys of removed counters. Removing a counter adds to it.
+    pub permanent: usize,
+}
+
+impl DocumentSize {
+    pub(crate) fn of(mut value: UntypedValue) -> Self {
+        // A node does the same before it refuses an edit.
+        value.collect_all();
+        let total = value.size();
+        let permanent = value.size_without_entries().min(total);
+        Self { total, permanent }
+    }
+}
+
 /// The limits of one handle, in bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {

@@ -1,6 +1,7 @@
 //! The limit of `with_max_size`.
 
-use crdt_core::{FileWrite, OrMap, OrSet};
+use crdt_core::{FileWrite, LwwRegister, OrMap, OrSet, PnCounter};
+use dd_documents::DocumentSize;
 use dd_testkit::Rng;
 
 use super::*;
@@ -185,6 +186,46 @@ async fn a_bulk_import_is_refused_before_it_is_decoded() {
         let response = node.sync_read_only(NAME, "phone", &request).unwrap();
         assert!(response.has_ignored_edits);
     }
+}
+
+/// Each start replaces the 20 items of a list, whose amounts have the type `T`.
+async fn size_after_shopping<T: Crdt>(set: impl Fn(&mut T::Edit<'_>)) -> (usize, DocumentSize) {
+    let cluster = one_node(StoreConfig::default()).await;
+    let node = limited::<OrMap<String, T>>(&cluster.store("a"));
+    assert_eq!(node.size(NAME), Ok(DocumentSize::default()));
+    let (mut phone, mut rng) = (device::<OrMap<String, T>>(0), Rng::new(0));
+    let mut starts = 0;
+    while starts < 200 {
+        phone = phone.fork(ReplicaId::new(rng.next_u64(), 1)).unwrap();
+        let old = Vec::from_iter(phone.view().keys());
+        let replaced = phone.update(|items| {
+            old.iter().for_each(|key| _ = items.remove(key));
+            (0..20).for_each(|_| set(&mut items.entry(&format!("{:016x}", rng.next_u64()))));
+        });
+        replaced.unwrap();
+        if let Err(error) = sync(&mut phone, &node) {
+            assert!(error.to_string().contains("`Documents::size`"), "{error}");
+            break;
+        }
+        starts += 1;
+    }
+    (starts, node.size(NAME).unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_size_tells_what_removing_cannot_free() {
+    let (starts, size) = size_after_shopping::<PnCounter>(|amount| amount.add(1)).await;
+    assert!(
+        (MAX_SIZE * 95 / 100..=MAX_SIZE).contains(&size.total),
+        "{size:?}"
+    );
+    assert!(size.permanent > size.total * 95 / 100, "{size:?}");
+    let per_counter = (size.permanent - 160 * starts) / (20 * starts);
+    assert!((45..=65).contains(&per_counter), "{per_counter}");
+
+    let (starts, size) = size_after_shopping::<LwwRegister<u8>>(|amount| amount.set(&1)).await;
+    assert_eq!((starts, size.permanent), (200, 200 * 160));
+    assert!(size.total > size.permanent + 20 * 64, "{size:?}");
 }
 
 #[tokio::test(start_paused = true)]
