@@ -3,12 +3,13 @@
 mod removed_data;
 mod tests;
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use dd_extension::documents::{DocumentError, Documents};
 use dd_extension::types::{Causal, LwwMap, ReplicaId, SyncError, Timestamp};
 use dd_extension::{BarrierError, Consistency, Error, Store, StoreConfig, Token};
 use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
 type Tasks = LwwMap<String, bool>;
 
@@ -78,6 +79,15 @@ fn is_unavailable(error: &Error) -> bool {
         || matches!(error.downcast_ref(), Some(NotReady | Store(_)))
 }
 
+/// Returns `true` if the request was refused for its size. Over HTTP, that is the status 413.
+fn is_too_large(error: &Error) -> bool {
+    use DocumentError::{RequestTooLarge, TooLarge};
+    matches!(
+        error.downcast_ref(),
+        Some(RequestTooLarge { .. } | TooLarge { .. })
+    )
+}
+
 /// How a poll has ended. Show that to the user.
 #[derive(Debug, PartialEq)]
 enum Outcome {
@@ -87,16 +97,41 @@ enum Outcome {
     TryLater,
 }
 
+/// Delays the next upload of edits that were refused. Reset it when the user removes something.
+#[derive(Default)]
+struct Backoff {
+    delay: Duration,
+    until: Option<Instant>,
+}
+
+impl Backoff {
+    fn extend(&mut self) {
+        self.delay = (2 * self.delay).clamp(Duration::from_secs(10), Duration::from_secs(600));
+        self.until = Some(Instant::now() + self.delay);
+    }
+}
+
 /// Runs on the device: after each edit, after a notification, and every few seconds. `send` is a
 /// request to the load balancer, such as an HTTP POST.
 async fn poll(
     tasks: &mut Causal<Tasks>,
+    backoff: &mut Backoff,
     mut send: impl AsyncFnMut(Vec<u8>) -> Result<Response, Error>,
 ) -> Result<Outcome, Error> {
+    let mut answers = 0;
     // A poll usually takes one or two requests.
     for _ in 0..8 {
-        let (message, has_ignored_edits) = match send(tasks.sync_message("server")).await {
+        let is_waiting = backoff.until.is_some_and(|until| Instant::now() < until);
+        let request = match is_waiting {
+            true => tasks.poll_message("server"),
+            false => tasks.sync_message("server"),
+        };
+        let (message, has_ignored_edits) = match send(request).await {
             Err(error) if is_unavailable(&error) => continue,
+            Err(error) if is_too_large(&error) && !is_waiting => {
+                backoff.extend();
+                continue;
+            }
             response => response?,
         };
         match tasks.receive("server", &message) {
@@ -105,10 +140,15 @@ async fn poll(
             Err(error) => return Err(error.into()),
         }
         if has_ignored_edits {
-            return Ok(Outcome::EditsNotStored);
-        }
-        if !tasks.needs_sync("server") {
+            backoff.extend();
+        } else if !tasks.needs_sync("server") {
+            *backoff = Backoff::default();
             return Ok(Outcome::Synced);
+        }
+        // A node that does not know this device yet only sends edits with its second answer.
+        answers += 1;
+        if has_ignored_edits || is_waiting && answers >= 2 {
+            return Ok(Outcome::EditsNotStored);
         }
     }
     Ok(Outcome::TryLater)
@@ -131,13 +171,15 @@ async fn main() -> Result<(), Error> {
     let millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let now = Timestamp::from_millis(millis as u64);
     phone.update_at(now, |tasks| tasks.insert("bread", &false))?;
-    let outcome = poll(&mut phone, async |it| a.respond(writer, it, None).await).await?;
+    let send = async |request| a.respond(writer, request, None).await;
+    let outcome = poll(&mut phone, &mut Backoff::default(), send).await?;
     assert_eq!(outcome, Outcome::Synced);
 
     // The service edits too. It notifies the screen with a token, so that any node can answer.
     b.lists.update("ann-1", |it| it.insert("milk", &false))?;
     let token = Some(&b.store.token()?);
-    poll(&mut screen, async |it| c.respond(viewer, it, token).await).await?;
+    let send = async |request| c.respond(viewer, request, token).await;
+    poll(&mut screen, &mut Backoff::default(), send).await?;
     assert!(screen.view().contains_key("milk"));
     Ok(())
 }

@@ -94,7 +94,10 @@ async fn a_removed_task_leaves_all_files_while_a_lagging_node_compacts() {
         device: "phone",
         may_write: true,
     };
-    let outcome = poll(&mut offline, async |it| b.respond(caller, it, None).await).await;
+    let outcome = poll(&mut offline, &mut Backoff::default(), async |it| {
+        b.respond(caller, it, None).await
+    })
+    .await;
     assert_eq!(outcome.unwrap(), Outcome::Synced);
     assert!(!offline.view().contains_key(SECRET));
     cluster.converged().await;

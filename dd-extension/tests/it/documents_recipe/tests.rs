@@ -1,7 +1,6 @@
 //! What the recipe promises.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use dd_testkit::TestCluster;
 use tokio::time::sleep;
@@ -53,7 +52,12 @@ async fn no_poll_fails_while_a_node_is_isolated() {
     };
     for count in 1..=94 {
         add(&mut phone, &count.to_string());
-        assert_eq!(poll(&mut phone, &send).await.unwrap(), Outcome::Synced);
+        assert_eq!(
+            poll(&mut phone, &mut Backoff::default(), &send)
+                .await
+                .unwrap(),
+            Outcome::Synced
+        );
         for node in &nodes[..2] {
             assert_eq!(node.lists.get(WRITER.list).unwrap().view().len(), count);
         }
@@ -62,7 +66,12 @@ async fn no_poll_fails_while_a_node_is_isolated() {
     assert!(nodes[0].is_healthy().await && !nodes[2].is_healthy().await);
 
     let sticky = async |request| nodes[2].respond(WRITER, request, None).await;
-    assert_eq!(poll(&mut phone, sticky).await.unwrap(), Outcome::TryLater);
+    assert_eq!(
+        poll(&mut phone, &mut Backoff::default(), sticky)
+            .await
+            .unwrap(),
+        Outcome::TryLater
+    );
     cluster.heal();
     cluster.converged().await;
     assert!(nodes[2].is_healthy().await);
@@ -80,7 +89,10 @@ async fn a_poll_after_a_notification_gets_the_edit_from_a_lagging_node() {
         insert.unwrap();
         changes.next().await.unwrap().unwrap();
         let token = Some(&a.store.token().unwrap());
-        let outcome = poll(&mut screen, async |it| c.respond(VIEWER, it, token).await).await;
+        let outcome = poll(&mut screen, &mut Backoff::default(), async |it| {
+            c.respond(VIEWER, it, token).await
+        })
+        .await;
         assert_eq!(outcome.unwrap(), Outcome::Synced);
         assert!(screen.view().contains_key(&task));
     }
@@ -94,7 +106,9 @@ async fn a_poll_ends_at_a_captive_portal_and_at_a_deleted_list() {
         requests += 1;
         Ok((b"<h1>Please log in</h1>".to_vec(), false))
     };
-    let error = poll(&mut phone, portal).await.unwrap_err();
+    let error = poll(&mut phone, &mut Backoff::default(), portal)
+        .await
+        .unwrap_err();
     assert!(matches!(
         error.downcast_ref(),
         Some(SyncError::Unreadable(_))
@@ -102,7 +116,10 @@ async fn a_poll_ends_at_a_captive_portal_and_at_a_deleted_list() {
     assert_eq!(requests, 1);
 
     a.lists.delete(WRITER.list).unwrap();
-    let error = poll(&mut phone, async |it| a.respond(WRITER, it, None).await).await;
+    let error = poll(&mut phone, &mut Backoff::default(), async |it| {
+        a.respond(WRITER, it, None).await
+    })
+    .await;
     assert_eq!(
         error.unwrap_err().downcast_ref(),
         Some(&DocumentError::Deleted)
@@ -118,12 +135,54 @@ async fn a_device_learns_that_its_edits_are_not_stored_and_keeps_receiving() {
         for task in ["bread", "milk"].map(|task| format!("{task} {number}")) {
             let insert = a.lists.update(caller.list, |it| it.insert(&task, &false));
             insert.unwrap();
-            let outcome = poll(&mut device, async |it| a.respond(caller, it, None).await).await;
+            let outcome = poll(&mut device, &mut Backoff::default(), async |it| {
+                a.respond(caller, it, None).await
+            })
+            .await;
             assert_eq!(outcome.unwrap(), Outcome::EditsNotStored);
             assert!(device.view().contains_key(&task));
         }
     }
     assert_eq!(a.lists.get(WRITER.list).unwrap().view().len(), 4);
+}
+
+/// The smaller upload is answered with `has_ignored_edits`, and the larger one with a 413.
+#[tokio::test(start_paused = true)]
+async fn refused_edits_are_uploaded_with_a_backoff() {
+    for tasks in [80, 150] {
+        let (_cluster, nodes) = start().await;
+        let (mut phone, mut backoff) = (device(1), Backoff::default());
+        let (turn, uploads) = (Cell::new(0), Cell::new(0));
+        let send = async |request: Vec<u8>| {
+            uploads.set(uploads.get() + usize::from(request.len() > 1000));
+            let node = &nodes[turn.replace(turn.get() + 1) % 3];
+            node.respond(WRITER, request, None).await
+        };
+        let long = |task| format!("{task:060000}");
+        add(&mut phone, "bread");
+        (0..tasks).for_each(|task| add(&mut phone, &long(task)));
+        for news in (0..60).map(|number| number.to_string()) {
+            let insert = nodes[0]
+                .lists
+                .update(WRITER.list, |it| it.insert(&news, &false));
+            insert.unwrap();
+            sleep(Duration::from_secs(30)).await;
+            let outcome = poll(&mut phone, &mut backoff, &send).await;
+            assert_eq!(outcome.unwrap(), Outcome::EditsNotStored);
+            assert!(phone.view().contains_key(&news), "{news}");
+        }
+        // There are eight attempts. One takes two requests if its node does not know the device.
+        assert!((8..=16).contains(&uploads.get()), "{uploads:?}");
+
+        let removed = phone.update(|all| (0..tasks).for_each(|task| _ = all.remove(&long(task))));
+        removed.unwrap();
+        sleep(Duration::from_secs(600)).await;
+        let outcome = poll(&mut phone, &mut backoff, &send).await;
+        assert_eq!(outcome.unwrap(), Outcome::Synced);
+        assert!(backoff.until.is_none());
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(nodes[0].lists.get(WRITER.list).unwrap().view().len(), 61);
+    }
 }
 
 /// The manual advises `clear` before `set`.
