@@ -8,6 +8,7 @@ mod collection;
 mod context;
 mod cow_map;
 mod crowded;
+mod earlier_writers;
 mod edit;
 mod element;
 mod field_names;

@@ -69,7 +69,7 @@ fn sync_as<T: Crdt>(name: &str, client: &mut Causal<T>, server: &mut Causal<T>) 
 }
 
 #[track_caller]
-fn sync<T: Crdt>(client: &mut Causal<T>, server: &mut Causal<T>) -> usize {
+pub(crate) fn sync<T: Crdt>(client: &mut Causal<T>, server: &mut Causal<T>) -> usize {
     sync_as(CLIENT, client, server)
 }
 
