@@ -17,6 +17,8 @@ use crate::workload::{Workload, Writers};
 /// Number of edits whose deltas arrive together. Automerge scans the edited object once per batch,
 /// so single deltas would make a run take minutes.
 const EDITS_PER_TURN: usize = 20;
+/// Number of deltas that stand for the end of a workload.
+const LAST_DELTAS: usize = 120;
 /// The default compression level of zlib.
 const ZLIB_LEVEL: u8 = 6;
 
@@ -28,6 +30,8 @@ pub(crate) struct Costs {
     pub(crate) apply: Duration,
     pub(crate) load: Duration,
     pub(crate) sent: usize,
+    /// The mean size of the last [`LAST_DELTAS`].
+    pub(crate) last_delta: f64,
     /// These are `None` for a library without a sync protocol, or without a file of records.
     pub(crate) synced_per_edit: Option<f64>,
     pub(crate) appended: Option<usize>,
@@ -70,6 +74,8 @@ pub(crate) fn run<M: Model>(
         run.costs.synced_per_edit = (library.synced_bytes)(workload)?;
     }
     run.costs.sent = run.deltas.iter().map(Vec::len).sum();
+    let last = &run.deltas[run.deltas.len().saturating_sub(LAST_DELTAS)..];
+    run.costs.last_delta = last.iter().map(Vec::len).sum::<usize>() as f64 / last.len() as f64;
     Ok(run.costs)
 }
 

@@ -49,6 +49,7 @@ const TIMES: &[Measure] = &[
 
 const SIZES: &[Measure] = &[
     of_edits("Delta, B", |run| per_edit(run, run.sent as f64)),
+    of_edits("Delta at the end, B", |run| Some(run.last_delta)),
     of_edits("Sync, B", |run| run.synced_per_edit),
     of_edits("Appended, B", |run| per_edit(run, run.appended? as f64)),
     of_edits("Rewritten, B", |run| per_edit(run, run.rewritten? as f64)),
