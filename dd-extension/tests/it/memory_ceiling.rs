@@ -8,7 +8,8 @@ use dd_extension::{Key, MaxMemory, Problem, ProblemKind, StoreConfig, StoreError
 use dd_host::Host;
 use dd_test_host::SimHost;
 use dd_testkit::MemoryNetwork;
-use tokio::time::sleep;
+use tokio::task::yield_now;
+use tokio::time::{advance, sleep};
 
 use crate::node::{Node, agree, cluster_over, id, until};
 
@@ -284,6 +285,54 @@ async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
         assert!(agree(&[&a, &b]));
         assert_eq!(problem(&a, ProblemKind::CannotCatchUp), None);
         assert_eq!(a.store.status().unwrap().replica.replica, replica);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_dropped_its_old_data_reports_no_disk_failure() {
+    with_resident(0, async {
+        let (network, folder) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+        let start_a = async || {
+            let mut config = StoreConfig::default();
+            config.max_memory = Some(MaxMemory::new(MB).with_ceiling(2 * MB));
+            let cluster = cluster_over(Box::new(network.transport(id("a"))), "a", &["a", "b"]);
+            Node::start(cluster.data(folder.path()).unwrap(), config).await
+        };
+        let (a, b) = (start_a().await, start(&network, "b", Some(MAX)).await);
+        (0..80).for_each(|n| write(&b, n).unwrap());
+        until(|| a.store.is_ready() && agree(&[&a, &b])).await;
+        a.dd.stop().await.unwrap();
+        drop(a);
+
+        network.cut(&id("a"), &id("b"));
+        for n in 0..80 {
+            write(&b, 100 + n).unwrap();
+            assert_eq!(b.store.delete(&key(n)), Ok(true));
+        }
+        sleep(Duration::from_secs(5)).await;
+        set_resident(2 * MB);
+        let a = start_a().await;
+        let replica = || a.store.status().unwrap().replica.replica;
+        let first = replica();
+        network.heal(&id("a"), &id("b"));
+        // Frames take no time, so check after each step of the nodes.
+        for step in (0..).take_while(|_| replica() == first) {
+            assert!(step < 100_000, "a has kept its data");
+            match step % 100 {
+                0 => advance(Duration::from_millis(1)).await,
+                _ => yield_now().await,
+            }
+        }
+        network.cut(&id("a"), &id("b"));
+
+        let error = a.store.persisted().await.unwrap_err().to_string();
+        assert!(error.contains("has not caught up"), "{error}");
+        assert_eq!(problem(&a, ProblemKind::DiskFails), None);
+        set_resident(0);
+        network.heal(&id("a"), &id("b"));
+        until(|| a.store.is_ready() && agree(&[&a, &b])).await;
+        a.store.persisted().await.unwrap();
     })
     .await;
 }
