@@ -107,7 +107,16 @@ fn decode_unit(
     entries: &Context,
     guard: &mut dyn Guard,
 ) -> Result<Unit, DecodeError> {
-    let unit = decode_events(r, base, guard)?;
+    let mut parts = Vec::new();
+    decode_events(r, base, guard, &mut |part| {
+        parts.push(part);
+        Ok(())
+    })?;
+    let mut unit = parts.pop().unwrap_or_default();
+    if !parts.is_empty() {
+        parts.into_iter().for_each(|part| unit.extend(part));
+        unit.normalize();
+    }
     if !unit.dots().all(|dot| entries.contains(dot)) {
         return Err(DecodeError::Invalid("an event outside of the context"));
     }

@@ -20,10 +20,10 @@ use alloc::vec::Vec;
 use core::cell::LazyCell;
 
 use dd_crdt_encoding::codec::{DecodeError, Reader, Writer};
-use dd_crdt_kernel::{Limits, Unit};
+use dd_crdt_kernel::{Limits, MAX_DECODED_TOMBSTONES, Tombstone, Unit};
 
 use crate::context_index::{ContextIndex, heap_bytes};
-use crate::delta::{check_unit, is_too_large};
+use crate::delta::{check_unit_with, is_too_large};
 use crate::guard::Guard;
 use crate::{Context, ReplicaId};
 
@@ -49,20 +49,23 @@ impl Changes {
         Some(w.finish())
     }
 
-    /// Decodes the changes of a sender with the given `context`.
+    /// Decodes the changes of a sender with the given `context`, and passes them to `each` in
+    /// [parts](decode_events), with their base.
     pub(super) fn decode(
         bytes: &[u8],
         context: &Context,
         guard: &mut dyn Guard,
-    ) -> Result<Self, DecodeError> {
+        each: &mut dyn FnMut(&Context, Unit) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
         let index = ContextIndex::new(context);
         let mut r = Reader::new(bytes);
         let base = index.decode_context(&mut r)?;
-        let unit = decode_events(r, &index, guard)?;
-        if !unit.dots().all(|dot| context.contains(dot)) {
-            return Err(DecodeError::Invalid("an event outside of the context"));
-        }
-        Ok(Self { base, unit })
+        decode_events(r, &index, guard, &mut |unit| {
+            if !unit.dots().all(|dot| context.contains(dot)) {
+                return Err(DecodeError::Invalid("an event outside of the context"));
+            }
+            each(&base, unit)
+        })
     }
 }
 
@@ -105,12 +108,17 @@ pub(crate) fn encode_events(
     Some(())
 }
 
-/// Decodes the output of [`encode_events`], which must be all that is left in `r`.
+/// Decodes the output of [`encode_events`], which must be all that is left in `r`, and passes it to
+/// `each`.
+///
+/// Many removals are passed in parts of their own, before the other events. After an error, the caller
+/// has to discard the earlier parts.
 pub(crate) fn decode_events(
     mut r: Reader<'_>,
     index: &ContextIndex<'_>,
     guard: &mut dyn Guard,
-) -> Result<Unit, DecodeError> {
+    each: &mut dyn FnMut(Unit) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
     let known = index.decode_positions(&mut r)?;
     let mut origins = decode_ids(&mut r)?;
     origins.extend(known.into_iter().map(|(id, _)| id));
@@ -121,19 +129,41 @@ pub(crate) fn decode_events(
 
     let mut r = Reader::new(rest.written());
     guard.check_unit(r.clone())?;
-    let mut unit = Unit::decode(&mut r, &Limits::default())?;
+    let (mut unit, skipped) = Unit::decode_or_skip(&mut r, &Limits::default())?;
     let (mut used, one_copy) = (0, LazyCell::new(|| heap_bytes(index.context)));
-    for (_, tombstone) in &mut unit.tombstones {
+    let mut add_implied = |tombstone: &mut Tombstone| {
         let implied = index.decode_part(&mut r)?;
         used += heap_bytes(&implied);
         if used > MAX_IMPLIED_BYTES && used > MAX_IMPLIED_BYTES + *one_copy {
             return Err(DecodeError::Limit("replica ids in tombstones"));
         }
         tombstone.seen.union(&implied);
-    }
+        Ok(())
+    };
+    let (mut part, mut skipped_events) = (Unit::default(), Vec::new());
+    let mut decoded = unit.tombstones.iter_mut().peekable();
+    skipped.for_each(&mut |path, mut tombstone| {
+        let dot = tombstone.dot;
+        while let Some((_, earlier)) = decoded.next_if(|(at, it)| (at, it.dot) < (&path, dot)) {
+            add_implied(earlier)?;
+        }
+        add_implied(&mut tombstone)?;
+        // The tombstones at one path are much cheaper to apply together.
+        let is_new_path = part.tombstones.last().is_some_and(|(at, _)| *at != path);
+        if is_new_path && part.tombstones.len() >= MAX_DECODED_TOMBSTONES {
+            each(core::mem::take(&mut part))?;
+        }
+        part.tombstones.push((path, tombstone));
+        skipped_events.push(dot);
+        Ok(())
+    })?;
+    decoded.try_for_each(|(_, tombstone)| add_implied(tombstone))?;
     r.finish()?;
-    check_unit(&unit)?;
-    Ok(unit)
+    check_unit_with(&unit, skipped_events)?;
+    if !part.is_empty() {
+        each(part)?;
+    }
+    each(unit)
 }
 
 /// Removes the entries of `seen` that equal those of `index`, and returns their positions.
@@ -165,7 +195,7 @@ fn decode_ids(r: &mut Reader<'_>) -> Result<Vec<ReplicaId>, DecodeError> {
 
 #[cfg(test)]
 mod tests {
-    use dd_crdt_kernel::{Cuts, Tombstone};
+    use dd_crdt_kernel::Cuts;
 
     use super::*;
     use crate::{Dot, Name};
@@ -195,12 +225,38 @@ mod tests {
         }
     }
 
+    fn decode(bytes: &[u8], context: &Context) -> Result<Vec<Unit>, DecodeError> {
+        let mut parts = Vec::new();
+        let mut add = |_: &Context, unit| {
+            parts.push(unit);
+            Ok(())
+        };
+        Changes::decode(bytes, context, &mut (), &mut add).map(|()| parts)
+    }
+
+    #[test]
+    fn many_removals_are_decoded_in_parts() {
+        let count = 2 * MAX_DECODED_TOMBSTONES + 1;
+        let context = (0..count).map(dot).collect();
+        let mut changes = removals(count, &Context::new());
+        let parts = decode(
+            &removals(count, &Context::new()).encode(&context).unwrap(),
+            &context,
+        );
+        let parts = Vec::from_iter(parts.unwrap().into_iter().map(|it| it.tombstones));
+        assert!(parts.iter().all(|it| it.len() <= MAX_DECODED_TOMBSTONES));
+        assert!(parts.concat() == changes.unit.tombstones);
+
+        changes.unit.tombstones[count - 1].1.dot = dot(0);
+        let error = decode(&changes.encode(&context).unwrap(), &context).err();
+        assert_eq!(error, Some(DecodeError::Invalid("one event at two paths")));
+    }
+
     #[test]
     fn a_sender_writes_tombstones_beyond_the_limit_in_full() {
         let context = (0..IDS).map(dot).collect();
         let bytes = removals(ALLOWED + 1, &context).encode(&context).unwrap();
-        let decoded = Changes::decode(&bytes, &context, &mut ()).unwrap();
-        assert!(decoded.unit == removals(ALLOWED + 1, &context).unit);
+        assert!(decode(&bytes, &context).unwrap() == [removals(ALLOWED + 1, &context).unit]);
     }
 
     #[test]
@@ -213,7 +269,7 @@ mod tests {
             let mut bytes = removals(count, &Context::new()).encode(&context).unwrap();
             bytes.truncate(bytes.len() - count);
             bytes.extend(all.written().repeat(count));
-            assert_eq!(Changes::decode(&bytes, &context, &mut ()).err(), expected);
+            assert_eq!(decode(&bytes, &context).err(), expected);
         }
     }
 }

@@ -78,6 +78,7 @@ impl Limits {
         }
         let max = Expansion {
             names: len + stored.heap_bytes() + MAX_EXTRA_NAMES,
+            // Only a file with records can reach this, because `new_size` does not apply to it.
             new_paths: size.saturating_add(self.max_size.saturating_mul(2)),
             // With more, `check_draft` would fail even if the request removed all else.
             new_size: size.max(self.max_size.saturating_mul(2)),

@@ -36,7 +36,7 @@ use crate::delta::writer::{HeadEncoder, Origins, Removals};
 use crate::size_limits::Limits;
 use crate::value::EntryRef;
 
-pub use crate::delta::reader::MAX_ITEMS;
+pub use crate::delta::reader::{MAX_DECODED_TOMBSTONES, MAX_ITEMS, SkippedTombstones};
 
 pub(crate) const KIND_UNIT: u8 = 0;
 pub(crate) const KIND_BYTES: u8 = 1;
@@ -85,6 +85,29 @@ impl Unit {
     pub fn decode(r: &mut Reader<'_>, limits: &Limits) -> Result<Self, DecodeError> {
         let mut reader = UnitReader::new(r, limits, MAX_ITEMS)?;
         let atomic_groups = reader.heads()?;
+        Self::decode_leaves(reader, atomic_groups)
+    }
+
+    /// Like [`decode`](Self::decode), but leaves the standalone tombstones encoded if there are more
+    /// than [`MAX_DECODED_TOMBSTONES`]. The caller has to check that their events have no entries.
+    ///
+    /// # Errors
+    ///
+    /// The same as for `decode`.
+    pub fn decode_or_skip<'a>(
+        r: &mut Reader<'a>,
+        limits: &Limits,
+    ) -> Result<(Self, SkippedTombstones<'a>), DecodeError> {
+        let start = r.clone();
+        let mut reader = UnitReader::new(r, limits, MAX_ITEMS)?;
+        let (atomic_groups, skipped) = reader.heads_or_skip(start)?;
+        Ok((Self::decode_leaves(reader, atomic_groups)?, skipped))
+    }
+
+    fn decode_leaves(
+        mut reader: UnitReader<'_, '_>,
+        atomic_groups: Vec<AtomicGroup>,
+    ) -> Result<Self, DecodeError> {
         let mut adds = Vec::new();
         reader.leaves(&mut adds)?;
         Ok(Self {

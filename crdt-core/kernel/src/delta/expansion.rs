@@ -34,7 +34,7 @@ pub struct Expansion {
 
 impl Expansion {
     /// Adds the sizes of the encoded unit in `r`, for a receiver with the context `known`. Keeps only
-    /// one path in memory at a time.
+    /// one leaf or tombstone in memory at a time.
     ///
     /// A malformed unit counts up to its first error, because a decoder builds that much.
     pub fn add(&mut self, mut r: Reader<'_>, known: &Context) {

@@ -1,8 +1,10 @@
 //! Tombstones are also collected by their size, without making each edit send the whole value.
 
-use crdt_core::{Causal, LwwRegister, OrMap, OrSet, PnCounterMap};
+use crdt_core::kernel::MAX_DECODED_TOMBSTONES;
+use crdt_core::{Causal, FileWrite, LwwRegister, OrMap, OrSet, PnCounterMap};
 
 use super::{CLIENT, SERVER, Titles, restart, sync, synced, synced_titles};
+use crate::support::file::store;
 use crate::support::random::Random;
 use crate::support::{empty, replica, store_of, update};
 
@@ -104,6 +106,32 @@ mod slow {
                 let bytes = sync(&mut client, &mut server);
                 assert!(bytes < BODY_LIMIT / 2, "{bytes} at start {start}");
             }
+        }
+    }
+
+    /// So many standalone tombstones are decoded in parts, between those of the overwrites.
+    #[test]
+    fn many_removals_arrive_as_changes_in_a_record_and_in_a_whole_value() {
+        let count = 3 * MAX_DECODED_TOMBSTONES as u32;
+        let (mut client, mut server) = synced_titles(8 * count);
+        let mut file = Vec::new();
+        store(&mut server, &mut file);
+        update(&mut client, |notes| {
+            for key in 0..count {
+                match key % 5 {
+                    0 => notes.insert(&key, "new"),
+                    _ => _ = notes.remove(&key),
+                }
+            }
+        });
+        sync(&mut client, &mut server);
+        assert_eq!(server.encode(), client.encode());
+        assert_eq!(store_of(&server).tombstone_count(), count as usize);
+        let write = store(&mut server, &mut file);
+        assert!(matches!(write, Some(FileWrite::Append { .. })));
+        for bytes in [file, server.save()] {
+            let loaded = Causal::<Titles>::load(&bytes, replica(3)).expect("the value loads");
+            assert_eq!(loaded.encode(), client.encode());
         }
     }
 

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::thread::scope;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use dd_extension::types::{Causal, Crdt, OrMap, OrSet};
+use dd_extension::types::{Causal, Crdt, OrMap, OrSet, PnCounterMap};
 
-use super::node::{self, DEEP, Deep, Status};
+use super::node::{self, COUNTERS, DEEP, Deep, DeepCounters, Status};
 use super::{Device, Nodes, id};
 
 /// The most resident memory that a node may have during a single refusal, in MiB. This is 150 MB.
@@ -33,6 +33,7 @@ pub(super) fn run(nodes: &mut Nodes) -> Result<()> {
             MAX_DECODED,
             MAX_DECODED,
         ),
+        ("The same as changes", true, MAX_DECODED, MAX_DECODED),
     ];
     let mut imports = Vec::new();
     for (number, (what, is_stored, live, removed)) in cases.into_iter().enumerate() {
@@ -42,21 +43,44 @@ pub(super) fn run(nodes: &mut Nodes) -> Result<()> {
         ensure!(peak < MAX_RESIDENT, "{what}: a node took {peak:.0} MiB");
         imports.push((what, import));
     }
-    // Changes are decoded as a whole, so they take the most memory.
-    let Import { heads, message } =
-        Import::new(nodes, cases.len(), true, MAX_DECODED, MAX_DECODED)?;
-    nodes.measure("The same as changes", &heads[0], &message, Status::Ignored)?;
-    println!(
-        "No node has taken more than {:.0} MiB so far.",
-        nodes.highest_peak
+    removed_counters(nodes)?;
+    let peak = nodes.highest_peak;
+    ensure!(
+        peak < MAX_RESIDENT,
+        "removed counters: a node took {peak:.0} MiB"
     );
+    println!("No node has taken more than {peak:.0} MiB so far.");
 
-    for (what, import) in imports.iter().step_by(2) {
+    for (what, import) in imports.iter().step_by(2).take(2) {
         import.send_to_all(nodes.addresses[0]).context(*what)?;
         let peak = nodes.take_peaks()?;
         println!("{what}, {CONCURRENT_REQUESTS} at once: the node took {peak:.0} MiB.");
     }
     Ok(())
+}
+
+/// A device restarts, and then removes the counters of a refused import. It keeps their tombstones.
+fn removed_counters(nodes: &mut Nodes) -> Result<()> {
+    const COUNT: u32 = 200_000;
+    let mut device = Device::with_value(COUNTERS, 0, Causal::<DeepCounters>::new(id(0)));
+    device
+        .value
+        .update(|it| DeepCounters::change(it, COUNT..COUNT + 1, true))?;
+    device.sync(nodes.addresses[0])?;
+    device
+        .value
+        .update(|it| DeepCounters::change(it, 0..COUNT, true))?;
+    device.value = Causal::load(&device.value.save(), id(1))?;
+    device
+        .value
+        .update(|it| DeepCounters::change(it, 0..COUNT, false))?;
+    let message = device.value.sync_message("server");
+    nodes.measure(
+        "200 000 removed counters",
+        &device.head,
+        &message,
+        Status::Ignored,
+    )
 }
 
 /// A message that suits several documents, and the heads of the requests to them.
@@ -103,7 +127,7 @@ impl Import {
     }
 }
 
-/// A set of numbers, below any number of maps.
+/// A set of numbers or a map of counters, below any number of maps.
 trait Nested: Crdt {
     /// Inserts or removes `numbers`.
     fn change(edit: &mut Self::Edit<'_>, numbers: Range<u32>, inserts: bool);
@@ -115,6 +139,17 @@ impl Nested for OrSet<u32> {
             match inserts {
                 true => _ = set.insert(&number),
                 false => _ = set.remove(&number),
+            }
+        }
+    }
+}
+
+impl Nested for PnCounterMap<u32> {
+    fn change(map: &mut Self::Edit<'_>, numbers: Range<u32>, inserts: bool) {
+        for number in numbers {
+            match inserts {
+                true => map.entry(&number).add(1),
+                false => _ = map.remove(&number),
             }
         }
     }

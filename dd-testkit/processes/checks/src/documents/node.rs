@@ -10,7 +10,7 @@ use std::thread::spawn;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use dd_extension::documents::{DocumentError, Documents};
-use dd_extension::types::{Crdt, OrMap, OrSet};
+use dd_extension::types::{Crdt, OrMap, OrSet, PnCounterMap};
 use dd_extension::{
     Cluster, ClusterConfig, Consistency, DistributedData, Identity, Store, StoreConfig,
 };
@@ -20,11 +20,15 @@ use tokio::runtime::Runtime;
 pub(super) type Board = OrMap<u32, OrSet<String>>;
 
 /// A set below 24 maps. A decoded element has its whole path, so this is the most costly to decode.
-pub(super) type Deep = Eight<Eight<Eight<OrSet<u32>>>>;
+pub(super) type Deep = Below24<OrSet<u32>>;
+pub(super) type DeepCounters = Below24<PnCounterMap<u32>>;
+type Below24<T> = Eight<Eight<Eight<T>>>;
 type Eight<T> = Two<Two<Two<Two<T>>>>;
 type Two<T> = OrMap<u8, OrMap<u8, T>>;
 /// The start of the names of the documents that have the type [`Deep`].
 pub(super) const DEEP: &str = "deep-";
+/// The name of the document that has the type [`DeepCounters`].
+pub(super) const COUNTERS: &str = "counters";
 
 pub(super) const MAX_SIZE: usize = 4_000_000;
 const CACHE_SIZE: usize = 64 << 20;
@@ -77,17 +81,21 @@ impl DocumentsNode {
         let boards = Documents::new(&store, "board/", CACHE_SIZE).with_max_size(MAX_SIZE);
         let (listener, handle) = (TcpListener::bind(self.devices)?, runtime.handle().clone());
         let deep = Documents::new(&store, "deep/", CACHE_SIZE).with_max_size(MAX_SIZE);
-        let service = (store.clone(), boards, deep);
+        let counters = Documents::new(&store, "counters/", CACHE_SIZE).with_max_size(MAX_SIZE);
+        let service = (store.clone(), boards, deep, counters);
         spawn(move || {
             for stream in listener.incoming() {
-                let ((store, boards, deep), handle) = (service.clone(), handle.clone());
+                let ((store, boards, deep, counters), handle) = (service.clone(), handle.clone());
                 let serve = move || {
                     let mut stream = stream?;
                     let (mut reader, mut head) = (BufReader::new(&stream), String::new());
                     reader.read_line(&mut head)?;
-                    let (status, response) = match head.starts_with(DEEP) {
-                        true => respond::<Deep>(&deep, &head, reader)?,
-                        false => respond::<Board>(&boards, &head, reader)?,
+                    let (status, response) = if head.starts_with(DEEP) {
+                        respond::<Deep>(&deep, &head, reader)?
+                    } else if head.starts_with(COUNTERS) {
+                        respond::<DeepCounters>(&counters, &head, reader)?
+                    } else {
+                        respond::<Board>(&boards, &head, reader)?
                     };
                     handle.block_on(store.confirmed_seen(Consistency::majority()))?;
                     anyhow::Ok(stream.write_all(&[&[status as u8], &response[..]].concat())?)
