@@ -129,6 +129,28 @@ fn an_event_that_is_lost_with_its_writer_delays_no_quorum() {
     }
 }
 
+#[test]
+fn probes_for_a_lost_event_end() {
+    let mut net = two_regions();
+    let (near, far) = (&ALL[..3], ["y", "z"]);
+    cut(&mut net, &pairs(&["x"], &far));
+    let gateway = near
+        .iter()
+        .find(|it| net[**it].regions(net.now)[0].source.is_some());
+    net.disconnect("x", gateway.unwrap());
+    count(&mut net, "x", 1);
+    net["x"].begin_confirm(ALL.len()).unwrap();
+    net.run_millis(5);
+    cut(&mut net, &pairs(&["x"], near));
+    net.run_millis(120_000);
+    let since = net.sent.len();
+    net.run_millis(10_000);
+    let frames = pairs(near, &far).into_iter();
+    let frames = frames.flat_map(|(from, to)| net.frames(since, from, to));
+    let digests = frames.filter(|it| craft::kind(it) == craft::DIGEST).count();
+    assert!(digests < 20, "{digests}");
+}
+
 mod slow {
     use super::*;
 

@@ -309,13 +309,20 @@ impl Core {
                 awaited.was_fetched = false;
                 return;
             }
-            let Some(holder) = awaited.live_holder(self.config.timing).cloned() else {
+            let holder = awaited.live_holder(self.config.timing).cloned();
+            // Nobody answers for an event that was lost with its writer, so the probes have to end.
+            let may_probe = now < awaited.since + overdue_time(self.config.timing)
+                || awaited.probed_at.is_none()
+                || !holds!("probes-for-a-lost-event-end");
+            if holder.is_none() && may_probe {
                 awaited.probed_at = Some(now);
                 let holder = awaited.holder.clone();
                 return self.probe_region(region, holder);
-            };
+            }
             *slot = None;
-            self.take_over(now, region, &holder);
+            if let Some(holder) = holder {
+                self.take_over(now, region, &holder);
+            }
         } else {
             *slot = None;
         }
