@@ -1,18 +1,18 @@
 //! Classifies the lines of password, token and cluster secret files, which have one secret per line.
 //!
 //! Such files often contain lines that nobody meant as a secret and that are easy to guess: a
-//! comment, or the last few characters of base64 output that was wrapped. We ignore these lines and
-//! report them as a problem. A line of prose may be a real passphrase, so we accept it, but report
-//! every file that has two secrets. We also report what was probably pasted along with a secret,
-//! such as quotes, but keep it, because clients may already send it. Messages give line numbers, and
-//! never quote the file.
+//! comment, a stray control character, or the last few characters of base64 output that was
+//! wrapped. We ignore these lines and report them as a problem. A line of prose may be a real
+//! passphrase, so we accept it, but report every file that has two secrets. We also report what was
+//! probably pasted along with a secret, such as quotes, but keep it, because clients may already
+//! send it. Messages give line numbers, and never quote the file.
 
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use crate::text::read_text;
+use crate::text::{is_invisible, read_text, trim_invisible};
 
 /// Maximum size of a cluster secret file in bytes, in case the path names a device.
 pub const MAX_SECRET_FILE: usize = 64 * 1024;
@@ -35,6 +35,8 @@ pub enum Kind {
     Secret,
     /// A single word that starts with `#`: a generated password, or one that was commented out.
     HashWord,
+    /// A line of only control or invisible characters, such as the Ctrl-Z that `copy` appends.
+    Invisible,
     /// Any other line that starts with `#`.
     Comment,
     /// The last line of wrapped base64 output. It always follows a `Secret` line.
@@ -86,10 +88,6 @@ impl Line<'_> {
             Spaces::Kept => &*text,
             Spaces::Trimmed => trimmed,
         };
-        let is_invisible = |c: char| {
-            c.is_whitespace() && !c.is_ascii()
-                || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}')
-        };
         let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
         let is_directive = |(word, _): (&str, &str)| word.eq_ignore_ascii_case("requirepass");
         let is_variable = |(name, _): (&str, &str)| {
@@ -108,7 +106,8 @@ impl Line<'_> {
         } else if trimmed.starts_with(quotes) && trimmed.ends_with(quotes) {
             "is in quotes, which count as part of the secret"
         } else if text.contains(is_invisible) {
-            "has a no-break space or an invisible character, which counts as part of the secret"
+            "has a no-break space, a control character or an invisible one, which counts as part of \
+             the secret"
         } else if text.starts_with(char::is_whitespace) {
             "starts with whitespace, which counts as part of the secret"
         } else {
@@ -120,6 +119,12 @@ impl Line<'_> {
     pub fn remark(&self, is_used: bool, spaces: Spaces) -> Option<String> {
         let remark = match (self.kind, is_used) {
             (Kind::Secret, _) | (Kind::HashWord, true) => self.pasting_mistake(spaces)?,
+            (Kind::Invisible, true) => {
+                "only has control or invisible characters, but is in use for lack of another line"
+            }
+            (Kind::Invisible, false) => {
+                "is ignored because it only has control or invisible characters"
+            }
             (Kind::Comment, true) => "looks like a comment, but is in use for lack of another line",
             (Kind::Comment | Kind::HashWord, false) => "is ignored because it starts with #",
             (Kind::WrappedTail, _) => "is ignored because it looks like the end of a wrapped line",
@@ -168,10 +173,19 @@ impl ClusterSecretFile {
         classify(self.0.as_bytes())
     }
 
+    /// Returns the kind of the lines that are the secrets.
+    pub fn used(&self) -> Kind {
+        let has = |kind| self.lines().iter().any(|line| line.kind == kind);
+        match has(Kind::Invisible) && !has(Kind::Secret) {
+            true => Kind::Invisible,
+            false => Kind::Secret,
+        }
+    }
+
     /// Returns the secrets, without the whitespace around them.
     pub fn secrets(&self) -> Vec<String> {
-        let lines = self.lines().into_iter();
-        let secrets = lines.filter(|line| line.kind == Kind::Secret);
+        let used = self.used();
+        let secrets = self.lines().into_iter().filter(|line| line.kind == used);
         secrets
             .map(|line| String::from_utf8_lossy(line.text).trim().to_owned())
             .collect()
@@ -188,6 +202,7 @@ pub fn classify(text: &[u8]) -> Vec<Line<'_>> {
             [b'#', rest @ ..] if rest.iter().any(u8::is_ascii_whitespace) => Kind::Comment,
             [b'#', rest @ ..] if rest.iter().all(|byte| *byte == b'#') => Kind::Comment,
             [b'#', ..] => Kind::HashWord,
+            _ if shows_nothing(text) => Kind::Invisible,
             _ if is_wrapped_tail(previous, text) => Kind::WrappedTail,
             _ => Kind::Secret,
         };
@@ -198,6 +213,18 @@ pub fn classify(text: &[u8]) -> Vec<Line<'_>> {
         previous = text;
     }
     lines
+}
+
+/// Returns true if `line` only has whitespace and invisible characters, in UTF-8 or Latin-1.
+fn shows_nothing(line: &[u8]) -> bool {
+    const LATIN_1_NO_BREAK_SPACE: u8 = 0xa0;
+    line.utf8_chunks().all(|chunk| {
+        trim_invisible(chunk.valid()).is_empty()
+            && chunk
+                .invalid()
+                .iter()
+                .all(|it| *it == LATIN_1_NO_BREAK_SPACE)
+    })
 }
 
 /// Returns true if `line` looks like the short remainder of the base64 text in `previous`.

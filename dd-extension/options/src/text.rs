@@ -175,6 +175,26 @@ pub fn read_text(reader: impl BufRead) -> Result<String, LineError> {
     Ok(lines.join("\n"))
 }
 
+/// Returns true for a character that an editor does not show, or shows as an ordinary space. Spaces
+/// and tabs don't count.
+pub fn is_invisible(character: char) -> bool {
+    let has_no_width = matches!(
+        character,
+        '\u{ad}'
+            | '\u{200b}'..='\u{200f}'
+            | '\u{202a}'..='\u{202e}'
+            | '\u{2060}'..='\u{206f}'
+            | BYTE_ORDER_MARK
+    );
+    let is_blank = character.is_control() || character.is_whitespace();
+    has_no_width || is_blank && !matches!(character, ' ' | '\t')
+}
+
+/// Removes whitespace and [invisible](is_invisible) characters from both ends of `text`.
+pub fn trim_invisible(text: &str) -> &str {
+    text.trim_matches(|it: char| it.is_whitespace() || is_invisible(it))
+}
+
 /// Detects the encoding from a UTF-16 byte-order mark, whose two bytes never occur in UTF-8. Any
 /// consumed bytes that turn out not to be a mark are left in `read`.
 fn detect(reader: &mut impl BufRead, read: &mut Vec<u8>) -> io::Result<Encoding> {

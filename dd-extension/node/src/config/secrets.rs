@@ -128,7 +128,7 @@ pub(crate) fn tokens(path: &Path) -> Result<(Vec<String>, Findings), Failure> {
 /// Reads the cluster's shared secrets from `path`.
 pub(crate) fn cluster_secrets(path: &Path) -> Result<(Vec<String>, Findings), Failure> {
     let file = ClusterSecretFile::read(path, &path.display())?;
-    let findings = Findings::new(path, &file.lines(), Kind::Secret, Spaces::Trimmed);
+    let findings = Findings::new(path, &file.lines(), file.used(), Spaces::Trimmed);
     Ok((file.secrets(), findings))
 }
 
@@ -198,6 +198,33 @@ mod tests {
             assert!(warning.contains(remark), "{lines:?}: {warning}");
             assert_eq!(warning.is_empty(), remark.is_empty(), "{warning}");
         }
+    }
+
+    #[test]
+    fn a_line_that_shows_nothing_is_no_second_secret() {
+        let secret = "a1".repeat(32);
+        for stray in ["\x1a", "\x7f ", "\u{a0}", "\u{200b}\u{feff}", "\u{3000}"] {
+            for (text, line) in [
+                (format!("{secret}\r\n{stray}"), 2),
+                (format!("{stray}\n{secret}\n"), 1),
+            ] {
+                let remark = format!("line {line} is ignored because it only has control");
+                let (found, warning) = read(passwords, &text).unwrap();
+                assert_eq!(found, [secret.as_bytes()], "{text:?}");
+                assert!(warning.contains(&remark), "{text:?}: {warning}");
+                for reader in [tokens, cluster_secrets] {
+                    let (found, warning) = read(reader, &text).unwrap();
+                    assert_eq!(found, [secret.as_str()], "{text:?}");
+                    assert!(warning.contains(&remark), "{text:?}: {warning}");
+                }
+            }
+        }
+        assert_eq!(read(passwords, b"#x7!kQ\n\xa0").unwrap().0, [b"#x7!kQ"]);
+        assert_eq!(read(passwords, b"real\n\0").unwrap().0, [b"real"]);
+        // Clients may already send the only line.
+        let (found, warning) = read(passwords, "# the password\n\x1a").unwrap();
+        assert_eq!(found, [b"\x1a"]);
+        assert!(warning.contains("line 2 only has control"), "{warning}");
     }
 
     #[test]

@@ -62,9 +62,9 @@ fn decode(bytes: &[u8]) -> Option<String> {
     Some(trim(&text).to_owned())
 }
 
-/// Strips byte-order marks and whitespace from both ends of `text`.
+/// Strips byte-order marks, control characters and whitespace from both ends of `text`.
 pub(crate) fn trim(text: &str) -> &str {
-    text.trim_matches(|c: char| c == BYTE_ORDER_MARK || c.is_whitespace())
+    text.trim_matches(|c: char| c == BYTE_ORDER_MARK || c.is_whitespace() || c.is_control())
 }
 
 /// Parses all certificates in `text`. Fails if there are none.
@@ -289,5 +289,10 @@ mod tests {
         std::fs::write(&path, vec![b' '; 2 * 1024 * 1024]).unwrap();
         let error = read(&path).unwrap_err().to_string();
         assert!(error.contains("larger than 1 MiB"), "{error}");
+    }
+
+    #[test]
+    fn a_stray_control_character_after_a_token_is_ignored() {
+        assert_eq!(decode(b"ddjoin_abc\r\n\x1a").as_deref(), Some("ddjoin_abc"));
     }
 }
