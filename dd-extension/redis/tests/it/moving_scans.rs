@@ -3,6 +3,8 @@
 use std::ops::Range;
 
 use crate::client::Client;
+use crate::indexes::wait_until;
+use crate::pair::Pair;
 use crate::served::Served;
 
 const SIZE: usize = 1000;
@@ -77,4 +79,61 @@ async fn a_scan_keeps_its_pages_while_the_collection_is_deleted_or_grows() {
             assert!(pages.iter().all(|page| *page <= PAGE), "{pages:?}");
         }
     }
+}
+
+/// Returns the next cursor and the reply.
+fn scan(client: &mut Client, cursor: &str) -> (String, String) {
+    let reply = client.ask(&format!("SCAN {cursor}"));
+    (reply.split('"').nth(1).unwrap().to_owned(), reply)
+}
+
+/// Adds the jobs `numbers`, and waits until they have expired. The node deletes them a little later.
+fn add_expired(client: &mut Client, numbers: Range<usize>) {
+    let script = format!(
+        "for n = {}, {} do redis.call('SET', string.format('job:%09d', n), 'v', 'PX', 1) end",
+        numbers.start,
+        numbers.end - 1
+    );
+    let reply = client.ask(&format!("EVAL \"{script}\" 0"));
+    assert!(!reply.starts_with('-'), "{reply}");
+    let last = format!("EXISTS job:{:09}", numbers.end - 1);
+    while client.ask(&last) != ":0" {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_overtakes_a_writer_whose_keys_expire() {
+    /// More than one call skips.
+    const ADDED: usize = 1200;
+    let served = Served::alone().await;
+    let client = &mut served.connect();
+    client.ask("SET user:1 v");
+    let mut cursor = "0".to_owned();
+    for call in 0..20 {
+        add_expired(client, call * ADDED..(call + 1) * ADDED);
+        let reply;
+        (cursor, reply) = scan(client, &cursor);
+        if cursor == "0" {
+            return assert!(reply.contains("user:1"), "{reply}");
+        }
+    }
+    panic!("the scan does not end");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_keeps_its_pages_after_many_expired_keys() {
+    // The keys stay in the tree while a member is away.
+    let mut pair = Pair::start().await;
+    pair.partition();
+    let client = &mut pair.a;
+    send(client, "MSET", "{} v", 20 * SIZE..20 * SIZE + 100);
+    add_expired(client, 0..5 * SIZE);
+    wait_until("the keys to expire", || client.ask("DBSIZE") == ":100");
+    let (mut cursor, mut reply) = scan(client, "0");
+    let mut pages = vec![reply.matches("job:").count()];
+    while cursor != "0" {
+        (cursor, reply) = scan(client, &cursor);
+        pages.push(reply.matches("job:").count());
+    }
+    assert_eq!((pages[0], pages.iter().sum::<usize>()), (0, 100));
+    assert!(pages.iter().all(|page| *page <= PAGE), "{pages:?}");
 }
