@@ -31,11 +31,18 @@ use config::sources;
 use control::client::{EXIT_UNREACHABLE, Unreachable};
 use error::Failure;
 use process::output::print_error;
-use process::{allocator, huge_pages, logs, output};
+use process::{allocator, huge_pages, logs, output, standard_error};
 
 /// Runs `dd-node` with the command-line arguments of this process.
+pub fn main() -> ExitCode {
+    let status = run_program();
+    // Flush after the runtime has ended, because dropping its tasks can log too.
+    standard_error::flush();
+    status
+}
+
 #[tokio::main(flavor = "current_thread")]
-pub async fn main() -> ExitCode {
+async fn run_program() -> ExitCode {
     let huge_pages = huge_pages::disable();
     allocator::configure();
     let mut command = Cli::command();
@@ -46,6 +53,10 @@ pub async fn main() -> ExitCode {
     let (cli, matches) = sources::matches(&command, &arguments, std::env::vars_os())
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)))
         .unwrap_or_else(|error| error.exit());
+    let queued = match cli.subcommand {
+        Some(_) => Ok(()),
+        None => standard_error::start_queue(),
+    };
     logs::start(cli.args.log_format);
     if let (Err(error), None) = (huge_pages, &cli.subcommand) {
         tracing::warn!(
@@ -54,7 +65,7 @@ pub async fn main() -> ExitCode {
              its process to call prctl(PR_SET_THP_DISABLE), or give it more memory"
         );
     }
-    let result = match output::start() {
+    let result = match queued.and_then(|()| output::start()) {
         Ok(()) => run(cli, &matches).await,
         Err(error) => Err(error.into()),
     };

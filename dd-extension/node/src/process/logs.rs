@@ -16,6 +16,7 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 use super::output::{IS_JSON, json_record, print_error};
+use super::standard_error::StandardError;
 
 const VARIABLE: &str = "RUST_LOG";
 /// The log level used if `RUST_LOG` is empty or can't be parsed.
@@ -40,7 +41,7 @@ pub(crate) fn start(format: LogFormat) {
     let value = std::env::var_os(VARIABLE).unwrap_or_default();
     let (filter, invalid) = filter(&value.to_string_lossy());
     let subscriber = tracing_subscriber::fmt()
-        .with_writer(stderr)
+        .with_writer(|| StandardError)
         .with_ansi(stderr().is_terminal())
         .fmt_fields(debug_fn(field).delimited(" "))
         // Reporting an internal error would panic if standard error is closed.

@@ -8,3 +8,4 @@ pub(crate) mod open_files;
 pub(crate) mod output;
 pub(crate) mod service_manager;
 pub(crate) mod signals;
+pub(crate) mod standard_error;

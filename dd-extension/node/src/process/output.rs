@@ -1,7 +1,7 @@
 //! Writes responses to standard output and errors to standard error.
 
 use std::fmt::Display;
-use std::io::{self, Write, stderr, stdout};
+use std::io::{self, Write, stdout};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -10,6 +10,8 @@ use crdt_core::printable;
 use serde_json::{Map, Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
+
+use super::standard_error::StandardError;
 
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::output";
@@ -85,6 +87,11 @@ pub(crate) async fn finish() {
 
 /// Prints `line` to standard error. Ignores write errors.
 pub(crate) fn print_error(line: impl Display) {
+    let _ = StandardError.write_all(error_line(line).as_bytes());
+}
+
+/// Formats `line` for standard error, with its line ending.
+pub(super) fn error_line(line: impl Display) -> String {
     let mut line = line.to_string();
     if IS_JSON.load(Ordering::Relaxed) {
         let (level, message) = match line.strip_prefix("error: ") {
@@ -94,7 +101,7 @@ pub(crate) fn print_error(line: impl Display) {
         let fields = Map::from_iter([("message".to_owned(), Value::from(message))]);
         line = json_record(level, "dd_node", fields);
     }
-    let _ = writeln!(stderr().lock(), "{}", printable(&line));
+    format!("{}\n", printable(&line))
 }
 
 /// Formats one line of the JSON log, in the layout that `tracing-subscriber` uses.

@@ -8,6 +8,7 @@ use tokio::runtime::Builder;
 use tokio::sync::{Notify, watch};
 
 use super::output::print_error;
+use super::standard_error;
 
 /// A process terminated by a signal exits with this value plus the signal number.
 const SIGNAL_EXIT_BASE: i32 = 128;
@@ -66,7 +67,10 @@ impl Shutdown {
                     })
                 });
                 match result {
-                    Ok(signal) => std::process::exit(SIGNAL_EXIT_BASE + signal),
+                    Ok(signal) => {
+                        standard_error::flush();
+                        std::process::exit(SIGNAL_EXIT_BASE + signal)
+                    }
                     Err(error) => drop(ready.send(Err(error))),
                 }
             })?;

@@ -52,6 +52,7 @@ mod slow_script;
 mod starts;
 mod strays;
 mod tls;
+mod unread_log;
 
 use std::io::{Read, Write};
 
