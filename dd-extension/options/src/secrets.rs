@@ -12,7 +12,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use crate::text::{is_invisible, read_text, trim_invisible};
+use crate::text::{is_invisible, is_quoted, read_text, trim_invisible};
 
 /// Maximum size of a cluster secret file in bytes, in case the path names a device.
 pub const MAX_SECRET_FILE: usize = 64 * 1024;
@@ -88,7 +88,6 @@ impl Line<'_> {
             Spaces::Kept => &*text,
             Spaces::Trimmed => trimmed,
         };
-        let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
         let is_directive = |(word, _): (&str, &str)| word.eq_ignore_ascii_case("requirepass");
         let is_variable = |(name, _): (&str, &str)| {
             name.contains('_')
@@ -97,14 +96,24 @@ impl Line<'_> {
                     .any(|it| name.contains(it))
                 || name == "PASSWORD"
         };
-        Some(if END_MARKERS.contains(&trimmed.as_bytes()) {
+        let is_echo_option = |(word, _): (&str, &str)| ["-n", "-e", "-en", "-ne"].contains(&word);
+        Some(if text.matches('\0').count() * 3 > text.len() {
+            "looks like UTF-16 without a byte-order mark, whose zero bytes count as part of the \
+             secret"
+        } else if END_MARKERS.contains(&trimmed.as_bytes()) {
             "looks like the end of a here-document, but is accepted as a secret"
         } else if trimmed.split_once([' ', '\t']).is_some_and(is_directive) {
             "starts with requirepass, which counts as part of the secret"
         } else if trimmed.split_once('=').is_some_and(is_variable) {
             "starts with the name of a variable, which counts as part of the secret"
-        } else if trimmed.starts_with(quotes) && trimmed.ends_with(quotes) {
+        } else if is_quoted(trimmed) {
             "is in quotes, which count as part of the secret"
+        } else if trimmed.split_once(' ').is_some_and(is_echo_option) {
+            "starts with an option of echo, which counts as part of the secret"
+        } else if trimmed.ends_with("\\n") {
+            "ends with a backslash and an n, which count as part of the secret"
+        } else if trimmed.contains(" #") || trimmed.contains("\t#") {
+            "ends with a comment, which counts as part of the secret"
         } else if text.contains(is_invisible) {
             "has a no-break space, a control character or an invisible one, which counts as part of \
              the secret"

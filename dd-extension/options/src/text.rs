@@ -9,6 +9,10 @@ use std::io::{self, BufRead, ErrorKind, Read};
 /// Maximum line length in bytes: the largest register payload, plus room for a command and a key.
 pub const MAX_LINE: usize = 64 * 1024 * 1024 + 64 * 1024;
 
+/// What to tell the author of a line that has an [invisible](is_invisible) character.
+pub const HAS_INVISIBLE: &str =
+    "The line has a no-break space, a control character or an invisible one: type it again";
+
 /// Maximum number of characters of a line to quote in an error.
 const MAX_QUOTED_CHARS: usize = 40;
 
@@ -188,6 +192,12 @@ pub fn is_invisible(character: char) -> bool {
     );
     let is_blank = character.is_control() || character.is_whitespace();
     has_no_width || is_blank && !matches!(character, ' ' | '\t')
+}
+
+/// Returns true if `text` starts and ends with a quote of any style.
+pub fn is_quoted(text: &str) -> bool {
+    let quotes = ['"', '\'', '`', '“', '”', '‘', '’'];
+    text.starts_with(quotes) && text.ends_with(quotes)
 }
 
 /// Removes whitespace and [invisible](is_invisible) characters from both ends of `text`.

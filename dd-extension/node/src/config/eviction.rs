@@ -1,5 +1,6 @@
 //! The `--evict` and `--cache` options.
 
+use dd_options::text::trim_invisible;
 use dd_store::StoreConfig;
 use dd_store::by_bytes::Database;
 
@@ -60,6 +61,8 @@ fn advice_for(prefix: &str) -> Option<&'static str> {
         Some("it takes no patterns, so remove the `*`")
     } else if prefix.contains(',') {
         Some("repeat the option for each prefix")
+    } else if trim_invisible(prefix) != prefix {
+        Some("remove the spaces or invisible characters around it")
     } else if POLICIES.iter().any(|policy| prefix.starts_with(policy)) {
         Some(
             "it takes no policy name. `--cache 0` evicts any key of database 0, and \

@@ -10,7 +10,7 @@ use std::path::Path;
 use clap::error::{ErrorKind, Result};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
-use dd_options::text::read_text;
+use dd_options::text::{HAS_INVISIBLE, is_invisible, read_text, trim_invisible};
 use dd_options::variables::{PREFIX, inside_quotes, is_kubernetes_variable, parse_flag};
 use toml::{Table, Value};
 
@@ -283,12 +283,30 @@ pub(crate) fn read_file(path: &Path) -> Result<Table> {
     let text = File::open(path).map_err(|error| invalid(format_args!("{name}: {error}")))?;
     let text = read_text(BufReader::new(text))
         .map_err(|error| invalid(format_args!("{name}: {error}")))?;
-    // Don't quote the offending line in the error: it may contain a secret.
-    text.parse().map_err(|error: toml::de::Error| {
+    parse_toml(&text).map_err(|(line, why)| invalid(format_args!("{name}, line {line}: {why}")))
+}
+
+/// Parses `text`, and ignores invisible characters around a line that TOML refuses because of them.
+/// An error has the line's number, but does not quote it, because it may contain a secret.
+fn parse_toml(text: &str) -> Result<Table, (usize, String)> {
+    let mut lines: Vec<&str> = text.split('\n').collect();
+    loop {
+        let text = lines.join("\n");
+        let error: toml::de::Error = match text.parse() {
+            Ok(table) => return Ok(table),
+            Err(error) => error,
+        };
         let before = error.span().and_then(|span| text.get(..span.start));
-        let line = before.map_or(1, |before| before.matches('\n').count() + 1);
-        invalid(format_args!("{name}, line {line}: {}", error.message()))
-    })
+        let index = before.map_or(0, |before| before.matches('\n').count());
+        let line = &mut lines[index];
+        if !line.contains(is_invisible) {
+            return Err((index + 1, error.message().to_owned()));
+        }
+        if trim_invisible(line) == *line {
+            return Err((index + 1, format!("{}. {HAS_INVISIBLE}", error.message())));
+        }
+        *line = trim_invisible(line);
+    }
 }
 
 /// Returns the options on those lines of the config file at `path` that are valid by themselves.

@@ -43,6 +43,7 @@ mod regions;
 mod reload;
 #[cfg(target_os = "linux")]
 mod restore_stream;
+mod saved_files;
 mod secrets;
 mod served;
 #[cfg(target_os = "linux")]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dd_gossip::Database;
+use dd_options::text::{HAS_INVISIBLE, is_invisible, is_quoted, trim_invisible};
 
 use crate::users::categories::{Categories, category_of_rule, is_known, names_argument};
 use crate::users::permissions::{Access, CommandRule};
@@ -51,22 +52,34 @@ pub(super) type ByName = BTreeMap<String, Arc<User>>;
 #[derive(Default)]
 struct Parsed {
     users: ByName,
-    /// The line and word numbers of the rules that allow an unknown command.
-    discarded: Vec<(usize, usize)>,
+    /// The words that are probably mistakes: their line, their number in it, and the warning.
+    doubts: Vec<(usize, usize, &'static str)>,
 }
+
+const UNKNOWN_COMMAND: &str = "ignoring a rule in the users file that allows an unknown command: remove it, or correct its \
+     spelling";
+const QUOTED_PASSWORD: &str =
+    "a password in the users file is in quotes, which count as part of it: remove them";
+const INVISIBLE_CHARACTER: &str = "a word in the users file has a no-break space, a control character or an invisible one, which \
+     counts as part of it: type the line again";
 
 pub(super) fn read(path: &Path) -> Result<ByName, UsersError> {
     let path = path.to_owned();
     let text = match std::fs::read(&path) {
-        Ok(text) => text,
+        Ok(text) => decode(text),
         Err(source) => return Err(UsersError::Read { path, source }),
     };
-    match parse(&decode(text)) {
+    let parsed = match parse(&text) {
+        Ok(parsed) if !parsed.users.is_empty() => Ok(parsed),
+        // Redis only ends a line at LF, so a CR does that only in a file that it would refuse.
+        _ => parse(&with_cr_as_line_ending(&text)),
+    };
+    match parsed {
         Ok(parsed) if parsed.users.is_empty() => Err(UsersError::Empty(path)),
-        Ok(Parsed { users, discarded }) => {
-            for (line, word) in discarded {
+        Ok(Parsed { users, doubts }) => {
+            for (line, word, doubt) in doubts {
                 // Don't quote the word, which may be part of a password.
-                log!(target: "users", warn, path = %path.display(), line, word, "ignoring a rule in the users file that allows an unknown command: remove it, or correct its spelling");
+                log!(target: "users", warn, path = %path.display(), line, word, "{doubt}");
             }
             Ok(users)
         }
@@ -74,16 +87,26 @@ pub(super) fn read(path: &Path) -> Result<ByName, UsersError> {
     }
 }
 
-/// Removes a byte order mark, and converts UTF-16 to UTF-8.
+/// Removes a byte order mark, and converts UTF-16 to UTF-8. A file starts with an ASCII character,
+/// so a zero byte identifies UTF-16 without a mark.
 fn decode(text: Vec<u8>) -> Vec<u8> {
     let (rest, unit): (_, fn([u8; 2]) -> u16) = match &text[..] {
         [0xef, 0xbb, 0xbf, rest @ ..] => return rest.to_vec(),
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] | rest @ [1..=0x7f, 0, ..] => (rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] | rest @ [0, 1..=0x7f, ..] => (rest, u16::from_be_bytes),
         _ => return text,
     };
     let units: Vec<_> = rest.as_chunks().0.iter().copied().map(unit).collect();
     String::from_utf16_lossy(&units).into_bytes()
+}
+
+/// Replaces each CR that ends a line by itself with LF.
+fn with_cr_as_line_ending(text: &[u8]) -> Vec<u8> {
+    let lines = text
+        .split(|byte| *byte == b'\n')
+        .map(<[u8]>::trim_ascii_end);
+    let parts = lines.flat_map(|line| line.split(|byte| *byte == b'\r'));
+    Vec::from_iter(parts).join(&b'\n')
 }
 
 /// Returns the users in `text`, or the number of the first invalid line and what is wrong with it.
@@ -91,39 +114,65 @@ fn parse(text: &[u8]) -> Result<Parsed, (usize, String)> {
     let mut parsed = Parsed::default();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let line = line.trim_ascii();
-        if line.contains(&b'\t') && !line.starts_with(b"#") {
-            return Err((
-                number,
-                "use spaces: Redis reads a tab as part of a word".to_owned(),
-            ));
-        }
-        let words = line.split(|byte| *byte == b' ');
-        let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
-        let (name, rules) = match &words[..] {
-            [] | [[b'#', ..], ..] => continue,
-            [b"user", name, rules @ ..] => (name, rules),
-            _ => return Err((number, "expected `user NAME RULE…`".to_owned())),
+        // Zeros stay, because they may have replaced rules in a crash.
+        let text = str::from_utf8(line).ok().filter(|it| !it.contains('\0'));
+        let visible = text.map_or(line, |it| trim_invisible(it).as_bytes());
+        // A valid line stays as it is, because clients may send a password with its last character.
+        let found = parse_line(line).or_else(|_| parse_line(visible));
+        let found = found.map_err(|reason| match has_invisible(visible) {
+            true => (number, format!("{reason}. {HAS_INVISIBLE}")),
+            false => (number, reason),
+        })?;
+        let Some((user, doubts)) = found else {
+            continue;
         };
-        let name = str::from_utf8(name).ok();
-        let name = name.filter(|name| !name.contains(|it: char| it.is_control()));
-        let name = name.ok_or_else(|| (number, "the name is not printable UTF-8".to_owned()))?;
-        let mut user = User::named(name);
-        for (word, rule) in (3..).zip(rules) {
-            if allows_unknown_command(rule) {
-                parsed.discarded.push((number, word));
-                continue;
-            }
-            apply(&mut user, rule).map_err(|reason| (number, format!("word {word} {reason}")))?;
-        }
-        if parsed
-            .users
-            .insert(name.to_owned(), Arc::new(user))
-            .is_some()
-        {
+        let doubts = doubts.into_iter().map(|(word, it)| (number, word, it));
+        parsed.doubts.extend(doubts);
+        let name = user.name.to_string();
+        if parsed.users.insert(name, Arc::new(user)).is_some() {
             return Err((number, "an earlier line defines the same user".to_owned()));
         }
     }
     Ok(parsed)
+}
+
+/// The numbers of a line's words that are probably mistakes, each with its warning.
+type Doubts = Vec<(usize, &'static str)>;
+
+/// Returns the user that `line` defines, if any, or what is wrong with it.
+fn parse_line(line: &[u8]) -> Result<Option<(User, Doubts)>, String> {
+    if line.contains(&b'\t') && !line.starts_with(b"#") {
+        return Err("use spaces: Redis reads a tab as part of a word".to_owned());
+    }
+    let words = line.split(|byte| *byte == b' ');
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    let (name, rules) = match &words[..] {
+        [] | [[b'#', ..], ..] => return Ok(None),
+        [b"user", name, rules @ ..] => (name, rules),
+        _ => return Err("expected `user NAME RULE…`".to_owned()),
+    };
+    let name = str::from_utf8(name).ok();
+    let name = name.filter(|name| !name.contains(|it: char| it.is_control()));
+    let mut user = User::named(name.ok_or("the name is not printable UTF-8")?);
+    let invisible = (1..).zip(&words).filter(|(_, word)| has_invisible(word));
+    let mut doubts: Doubts = invisible.map(|(at, _)| (at, INVISIBLE_CHARACTER)).collect();
+    for (word, rule) in (3..).zip(rules) {
+        if allows_unknown_command(rule) {
+            doubts.push((word, UNKNOWN_COMMAND));
+            continue;
+        }
+        apply(&mut user, rule).map_err(|reason| format!("word {word} {reason}"))?;
+        if let [b'>', password @ ..] = rule
+            && is_quoted(&String::from_utf8_lossy(password))
+        {
+            doubts.push((word, QUOTED_PASSWORD));
+        }
+    }
+    Ok(Some((user, doubts)))
+}
+
+fn has_invisible(text: &[u8]) -> bool {
+    String::from_utf8_lossy(text).contains(is_invisible)
 }
 
 /// Returns `true` if `rule` is `+name` for a command or subcommand that we have never heard of.
@@ -244,8 +293,8 @@ mod tests {
     fn only_grants_of_unknown_commands_are_discarded() {
         let known = "+arcount -stralgo -host: -xdelex -json.set +@json -@array +cluster|info +get";
         let text = format!("\nuser a >two +Hunter2 {known} +client|hunter2 +hunter2|x");
-        let Parsed { users, discarded } = parse(text.as_bytes()).unwrap();
-        assert_eq!(discarded, [(2, 4), (2, 14), (2, 15)]);
+        let Parsed { users, doubts } = parse(text.as_bytes()).unwrap();
+        assert_eq!(doubts, [4, 14, 15].map(|word| (2, word, UNKNOWN_COMMAND)));
         let permissions = &users["a"].permissions;
         assert_eq!(permissions.describe_commands(), format!("-@all {known}"));
         assert!(permissions.allows_command("get") && !permissions.allows_command("client|id"));
