@@ -11,6 +11,7 @@ const PROCESS_CHECKS: &[&str] = &[
     "service",
     "carts",
     "documents",
+    "hosts",
     "broker",
     "recipes",
     "upgrade",

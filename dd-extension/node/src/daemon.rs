@@ -111,7 +111,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         control.attach(&running);
     }
     tokio::spawn(startup::report_catch_up(running.store.clone(), starting));
-    tokio::spawn(Running::watch_credentials(Arc::downgrade(&running)));
+    tokio::spawn(Running::watch_surroundings(Arc::downgrade(&running)));
     let served = run_commands(&running, file, input, ignores_eof, &mut stop).await;
     running.stop_redis().await;
     #[cfg(unix)]

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::host::HostWatch;
 #[cfg(unix)]
 use super::leave_marker;
 use super::ports::Servers;
@@ -32,8 +33,8 @@ const SET_ASIDE: &str = "this node has not left, because it has the only copy of
 const LOG_TARGET: &str = "dd_node::running";
 /// Maximum time to wait for a removal to appear in the member list.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between checks for credentials files that have changed.
-const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between checks for changes of the credentials files and the host.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of [`Running::renew`].
 pub(crate) struct Renewed {
@@ -47,6 +48,7 @@ pub(crate) struct Renewed {
 pub(crate) struct Running {
     files: Mutex<ReloadedFiles>,
     not_reloaded: Arc<NotReloaded>,
+    host: Arc<HostWatch>,
     options: OptionsFile,
     identity: IdentityArgs,
     secret_file: Option<SecretFile>,
@@ -74,9 +76,13 @@ impl Running {
     ) -> Self {
         let not_reloaded = Arc::new(NotReloaded::default());
         store.by_bytes().add_reporter(&not_reloaded);
+        let host = Arc::new(HostWatch::default());
+        store.by_bytes().add_reporter(&host);
+        host.check(&cluster);
         Self {
             files: Mutex::new(files),
             not_reloaded,
+            host,
             options,
             identity: args.identity,
             secret_file,
@@ -244,17 +250,21 @@ impl Running {
         }
     }
 
-    /// Keeps reporting the credentials files that have changed but were not reloaded.
-    pub(crate) async fn watch_credentials(node: Weak<Self>) {
+    /// Keeps reporting the credentials files that have changed but were not reloaded, and harmful
+    /// changes of the host.
+    pub(crate) async fn watch_surroundings(node: Weak<Self>) {
         loop {
-            sleep(FILE_CHECK_INTERVAL).await;
+            sleep(WATCH_INTERVAL).await;
             let Some(node) = node.upgrade() else {
                 return;
             };
             // A slow file system must not stall the node's clients.
-            let checked = spawn_blocking(move || node.report_changed_credentials()).await;
-            if let Err(error) = checked {
-                tracing::debug!(target: LOG_TARGET, %error, "failed to check the credentials files");
+            let checked = spawn_blocking(move || {
+                node.host.check(&node.cluster);
+                node.report_changed_credentials();
+            });
+            if let Err(error) = checked.await {
+                tracing::debug!(target: LOG_TARGET, %error, "failed to check the credentials files and the host");
             }
         }
     }

@@ -9,6 +9,7 @@ mod crash;
 mod deployments;
 mod documents;
 mod failover;
+mod hosts;
 mod ledger;
 mod manual;
 mod memory_limits;
@@ -37,6 +38,8 @@ enum Command {
     Documents,
     #[command(hide = true)]
     DocumentsNode(documents::DocumentsNode),
+    /// Check that a node reports a lost address, less memory and exhausted inodes. Needs root on Linux
+    Hosts,
     Broker(broker::Broker),
     Recipes(recipes::Recipes),
     Upgrade(upgrade::Upgrade),
@@ -56,6 +59,7 @@ fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Crash(crash) => crash.run(),
         Command::Failover(failover) => failover.run(),
+        Command::Hosts => hosts::run(),
         Command::Workers(workers) => workers.run(),
         Command::Service(service) => service.run(),
         Command::Carts(carts) => carts.run(),

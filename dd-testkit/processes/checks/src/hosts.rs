@@ -1,0 +1,124 @@
+//! `cargo xtask hosts`: changes the host of a running node, which must report that.
+//!
+//! Each node runs in its own network and mount namespaces, so this needs root on Linux.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use dd_processes::cargo::{Profile, build};
+use dd_processes::skip::skip;
+use dd_testkit::process::{Process, node_command};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than a node takes to look at its host.
+const QUIET_TIME: Duration = Duration::from_secs(3);
+
+pub(crate) fn run() -> Result<()> {
+    let probe = Command::new("unshare")
+        .args(["--net", "--mount", "true"])
+        .output();
+    if !probe.is_ok_and(|it| it.status.success()) {
+        return skip("the changing hosts", "namespaces need root on Linux");
+    }
+    let program = build("dd-node", Profile::Tests)?;
+    lost_address(&program).context("a lost address")?;
+    println!("The node has reported each change of its host.");
+    Ok(())
+}
+
+fn lost_address(program: &Path) -> Result<()> {
+    const FLOATING: &str = "ip address add 10.9.0.7/32 dev lo";
+    for any_bind in [0, 1] {
+        // The default route makes the floating address the one that the node advertises.
+        let set_up = format!(
+            "{FLOATING} && ip route add default dev lo src 10.9.0.7 && \
+             echo {any_bind} >/proc/sys/net/ipv4/ip_nonlocal_bind"
+        );
+        let node = Node::start(program, &set_up, "")?;
+        node.shell(&FLOATING.replace("add ", "delete "))?;
+        node.wait_for("address_lost", Some("no longer has 10.9.0.7"))?;
+        node.shell(FLOATING)?;
+        node.wait_for("address_lost", None)?;
+    }
+    let behind_nat = Node::start(program, "true", "--advertise 10.9.0.8:7400")?;
+    std::thread::sleep(QUIET_TIME);
+    ensure!(
+        behind_nat.problem("address_lost")?.is_none(),
+        "a NAT is reported"
+    );
+    Ok(())
+}
+
+/// A cluster of one node on a host of its own.
+struct Node<'p> {
+    process: Process,
+    program: &'p Path,
+    folder: TempDir,
+}
+
+impl<'p> Node<'p> {
+    /// Runs the shell command `set_up` on a new host, and then a node with more `options`.
+    fn start(program: &'p Path, set_up: &str, options: &str) -> Result<Self> {
+        let folder = tempfile::tempdir()?;
+        std::fs::write(folder.path().join("secret"), "0123456789abcdef".repeat(2))?;
+        let script = format!(
+            "ip link set lo up && mkdir data && {set_up} && exec \"$0\" --secret-file secret \
+             --node a --bootstrap --listen 0.0.0.0:7400 --data data --control control {options}"
+        );
+        let mut command = node_command("unshare");
+        command.args(["--net", "--mount", "sh", "-c", &script]);
+        let mut process = Process::start(command.arg(program).current_dir(&folder), Some)?;
+        process.line()?;
+        // The reply shows that the node has finished its start.
+        process.say("ready")?;
+        process.line()?;
+        Ok(Self {
+            process,
+            program,
+            folder,
+        })
+    }
+
+    /// Runs `script` on the node's host, in its working directory.
+    fn shell(&self, script: &str) -> Result<()> {
+        let id = self.process.child.id().to_string();
+        let mut command = Command::new("nsenter");
+        command.args([
+            "--target", &id, "--net", "--mount", "--wd", "sh", "-c", script,
+        ]);
+        ensure!(command.status()?.success(), "`{script}` has failed");
+        Ok(())
+    }
+
+    /// Returns the node's report of the problem `kind`, if it has one.
+    fn problem(&self, kind: &str) -> Result<Option<String>> {
+        let mut status = node_command(self.program);
+        status.args(["status", "--json", "--control", "control"]);
+        let status: Value =
+            serde_json::from_slice(&status.current_dir(&self.folder).output()?.stdout)?;
+        let problems = status["problems"].as_array().context("no problem list")?;
+        let found = problems.iter().find(|it| it["kind"] == kind);
+        Ok(found.map(Value::to_string))
+    }
+
+    /// Waits until the node reports `kind` with `text`, or without a `text`, until it no longer does.
+    fn wait_for(&self, kind: &str, text: Option<&str>) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            let report = self.problem(kind)?;
+            match (&report, text) {
+                (Some(report), Some(text)) if report.contains(text) => return Ok(()),
+                (None, None) => return Ok(()),
+                _ => ensure!(
+                    began.elapsed() < TIMEOUT,
+                    "expected {text:?} for {kind}, but found {report:?}"
+                ),
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+}
