@@ -4,8 +4,10 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use dd_store::by_bytes::Reporter;
-use dd_store::{Cluster, NodeId, Problem, ProblemKind};
+use dd_store::{Cluster, NodeId, Problem, ProblemKind, Store};
 use parking_lot::Mutex;
+
+use crate::process::memory;
 
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node";
@@ -20,8 +22,9 @@ pub(crate) struct HostWatch {
 
 impl HostWatch {
     /// Looks at the host again, and logs each new problem.
-    pub(crate) fn check(&self, cluster: &Cluster) {
-        let found = Vec::from_iter(self.lost_address(cluster));
+    pub(crate) fn check(&self, cluster: &Cluster, store: &Store) {
+        let found = [self.lost_address(cluster), shrunk_memory(store)];
+        let found = Vec::from_iter(found.into_iter().flatten());
         let mut known = self.problems.lock();
         for problem in &found {
             if !known.iter().any(|it| it.kind == problem.kind) {
@@ -56,6 +59,20 @@ impl Reporter for HostWatch {
     fn problems(&self, _: &NodeId, problems: &mut Vec<Problem>) {
         problems.extend(self.problems.lock().iter().cloned());
     }
+}
+
+/// The node only protects itself near its ceiling, so the kernel would kill it first.
+fn shrunk_memory(store: &Store) -> Option<Problem> {
+    let (local, ceiling) = (store.node(), store.by_bytes().memory_ceiling()?);
+    let available = memory::available().filter(|it| memory::exceeds(ceiling, *it))?;
+    let [available, ceiling] = [available, ceiling].map(|bytes| bytes / 1_000_000);
+    Some(Problem::of_node(
+        local,
+        ProblemKind::MemoryShrunk,
+        format!("{local} now has {available} MB of memory, but may use up to {ceiling} MB"),
+        "The kernel kills the node if it grows that far. Give the memory back, or restart the node \
+         with a --max-memory of at most half of its memory",
+    ))
 }
 
 /// Returns whether this host has the IP of `address`, if that can be told. Sends no packet.

@@ -78,7 +78,7 @@ impl Running {
         store.by_bytes().add_reporter(&not_reloaded);
         let host = Arc::new(HostWatch::default());
         store.by_bytes().add_reporter(&host);
-        host.check(&cluster);
+        host.check(&cluster, &store);
         Self {
             files: Mutex::new(files),
             not_reloaded,
@@ -260,7 +260,7 @@ impl Running {
             };
             // A slow file system must not stall the node's clients.
             let checked = spawn_blocking(move || {
-                node.host.check(&node.cluster);
+                node.host.check(&node.cluster, &node.store);
                 node.report_changed_credentials();
             });
             if let Err(error) = checked.await {

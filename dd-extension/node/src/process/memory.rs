@@ -51,9 +51,14 @@ pub(crate) fn warn_of_headroom(configured: Option<ByteSize>, is_persistent_cache
     }
 }
 
+/// Returns true if `needed` bytes are more than are `available`. Allows 1% more, because the kernel
+/// rounds a cgroup limit down to whole pages.
+pub(crate) fn exceeds(needed: u64, available: u64) -> bool {
+    needed > available.saturating_add(available / 100)
+}
+
 fn headroom_warning(limit: u64, available: u64, is_persistent_cache: bool) -> Option<&'static str> {
-    // Allow 1% more, because the kernel rounds a cgroup limit down to whole pages.
-    let lacks = |percent| (limit / 100).saturating_mul(percent) > available + available / 100;
+    let lacks = |percent| exceeds((limit / 100).saturating_mul(percent), available);
     if lacks(STORE_PERCENT) {
         Some(
             "--max-memory is more than half of the available memory, so the kernel may kill this \

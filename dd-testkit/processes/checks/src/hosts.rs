@@ -26,6 +26,7 @@ pub(crate) fn run() -> Result<()> {
     }
     let program = build("dd-node", Profile::Tests)?;
     lost_address(&program).context("a lost address")?;
+    shrunk_memory(&program).context("less memory")?;
     println!("The node has reported each change of its host.");
     Ok(())
 }
@@ -51,6 +52,21 @@ fn lost_address(program: &Path) -> Result<()> {
         "a NAT is reported"
     );
     Ok(())
+}
+
+/// Sets the memory as LXC does, which works with either version of cgroups.
+fn shrunk_memory(program: &Path) -> Result<()> {
+    let resize = |megabytes: u64| format!("echo MemTotal: {} kB >meminfo", megabytes * 1000);
+    let set_up = format!("{} && mount --bind meminfo /proc/meminfo", resize(400));
+    let node = Node::start(program, &set_up, "--advertise 127.0.0.1:7400")?;
+    ensure!(
+        node.problem("memory_shrunk")?.is_none(),
+        "reported too early"
+    );
+    node.shell(&resize(100))?;
+    node.wait_for("memory_shrunk", Some("now has 102 MB"))?;
+    node.shell(&resize(400))?;
+    node.wait_for("memory_shrunk", None)
 }
 
 /// A cluster of one node on a host of its own.
