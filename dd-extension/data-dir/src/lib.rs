@@ -36,7 +36,7 @@ pub use data_dir::{
     store_files,
 };
 pub use error::FolderError;
-pub use file_system::{drop_cached, explain, explain_creation, free_bytes};
+pub use file_system::{FreeSpace, drop_cached, explain, explain_creation, free_space};
 pub use files::DataDirFiles;
 pub use history::Past;
 pub use read_error::{FileDamage, HistoryError, VerifyError};

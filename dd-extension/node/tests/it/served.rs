@@ -10,7 +10,7 @@ use dd_testkit::free_address;
 use dd_testkit::redis::Client;
 
 use crate::get;
-use crate::program::{ALONE, Program, command, dev};
+use crate::program::{ALONE, Program, command, dev, wait_until};
 
 /// Starts a node under `ulimit`, with `limit` as its arguments.
 fn limited(limit: &str, more: &[&str]) -> Program {
@@ -273,8 +273,28 @@ fn a_read_replica_serves_reads_and_rejects_writes() {
     for line in ["role:slave", "master_link_status:up"] {
         assert!(info.split("\\r\\n").any(|one| one == line), "{info}");
     }
-    assert_eq!(reader.ask("quit"), "ok bye");
+    // Monitoring plug-ins check these.
+    let mut field = |name: &str| {
+        let info = reply(&mut client, "INFO replication");
+        let mut fields = info.split("\\r\\n").filter_map(|it| it.split_once(':'));
+        let found = fields.find(|(field, _)| *field == name);
+        found.map(|(_, value)| value.parse::<i64>().unwrap())
+    };
+    assert_eq!(field("master_sync_in_progress"), Some(0));
+    assert_eq!(field("master_link_down_since_seconds"), None);
+    node.signal("STOP");
+    wait_until("silence", || field("master_last_io_seconds_ago") != Some(0));
+    node.signal("CONT");
+    wait_until("a frame", || {
+        node.ask("add hits 1");
+        field("master_last_io_seconds_ago") == Some(0)
+    });
     assert_eq!(node.ask("quit"), "ok bye");
+    wait_until("a lost link", || {
+        field("master_link_down_since_seconds") > Some(0)
+    });
+    assert_eq!(field("master_last_io_seconds_ago"), Some(-1));
+    assert_eq!(reader.ask("quit"), "ok bye");
 }
 
 #[test]

@@ -27,6 +27,7 @@ pub(crate) fn run() -> Result<()> {
     let program = build("dd-node", Profile::Tests)?;
     lost_address(&program).context("a lost address")?;
     shrunk_memory(&program).context("less memory")?;
+    no_inodes(&program).context("exhausted inodes")?;
     println!("The node has reported each change of its host.");
     Ok(())
 }
@@ -67,6 +68,25 @@ fn shrunk_memory(program: &Path) -> Result<()> {
     node.wait_for("memory_shrunk", Some("now has 102 MB"))?;
     node.shell(&resize(400))?;
     node.wait_for("memory_shrunk", None)
+}
+
+fn no_inodes(program: &Path) -> Result<()> {
+    const USE_ALL: &str = "for n in $(seq 100); do touch data/other-$n 2>/dev/null; done; true";
+    let set_up = "mount -t tmpfs -o size=500m,nr_inodes=64,mode=700 tmpfs data";
+    let mut node = Node::start(program, set_up, "--advertise 127.0.0.1:7400")?;
+    node.process.say("persist")?;
+    node.process.line()?;
+    ensure!(node.problem("disk_low")?.is_none(), "reported too early");
+    // Appending to the data file needs no inode.
+    node.shell(USE_ALL)?;
+    node.wait_for("disk_low", Some("0 free inodes"))?;
+    // Rewriting it does, after another program has moved it away.
+    node.shell("for file in data/*.dd; do mv $file data/other-old; done")?;
+    node.process.say("add hits 1")?;
+    node.wait_for("disk_fails", Some("no free inodes"))?;
+    node.shell("rm data/other-*")?;
+    node.wait_for("disk_fails", None)?;
+    node.wait_for("disk_low", None)
 }
 
 /// A cluster of one node on a host of its own.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
-use dd_gossip::{Database, Member, MemberState};
+use dd_gossip::{Database, Member};
 
 use super::ByteStore;
 use crate::error::StoreError;
@@ -13,6 +13,7 @@ use crate::state::diagnostics::{Contribution, Number, TwoSecrets};
 use crate::state::disk::DiskStatus;
 use crate::state::redis_stats::RedisStats;
 use crate::state::reporters::Reporter;
+use crate::state::source_link::SourceLink;
 
 /// The state of the node and its cluster.
 impl ByteStore {
@@ -96,11 +97,14 @@ impl ByteStore {
     /// Returns whether this [read replica](crate::Cluster::read) currently has a node to replicate
     /// from, or `None` if this node is a cluster member.
     pub fn is_fed(&self) -> Option<bool> {
+        Some(matches!(self.source_link()?, SourceLink::Up { .. }))
+    }
+
+    /// Returns the state of this read replica's link, or `None` if this node is a cluster member.
+    pub fn source_link(&self) -> Option<SourceLink> {
         let store = &self.0.inner;
-        let is_source = |other: &Member| other.node != store.node && other.state == MemberState::Up;
-        store
-            .is_reader
-            .then(|| store.membership.members.lock().iter().any(is_source))
+        let link = || store.membership.source.lock().link(store.now());
+        store.is_reader.then(link)
     }
 
     /// Returns the number of other nodes known to have all local writes.

@@ -228,6 +228,11 @@ impl Diagnosis<'_> {
                 let remedy = "Free some disk space: compaction periodically writes a full copy of the \
                      data before it deletes the previous file";
                 self.report(ProblemKind::DiskLow, text, remedy).node = Some(local.clone());
+            } else if let Some(free) = disk.low_inodes() {
+                let text = format!("{local} has {free} free inodes left on its disk");
+                let remedy = "Delete some files on that file system. Without inodes, the data file \
+                    can't be compacted, and keeps growing";
+                self.report(ProblemKind::DiskLow, text, remedy).node = Some(local.clone());
             }
             let is_recent = |at: &SystemTime| {
                 self.now.duration_since(*at).unwrap_or_default() < DELETION_RETENTION
