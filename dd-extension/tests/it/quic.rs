@@ -143,12 +143,7 @@ async fn peer_with_an_unexpected_name_is_refused() {
     let b = join(issued(&authority, "b"), &[("c", &a)]).await;
     let whom = format!("c at {}", address(&a));
     refused(&b.store, &whom, "does not match the expected node").await;
-    refused(
-        &a.store,
-        "127.0.0.1",
-        "does not match the node or cluster that the peer expected",
-    )
-    .await;
+    refused(&a.store, "127.0.0.1", "b dialled c, but a answered").await;
     assert!(!is_up(&a.store, "b"));
 }
 

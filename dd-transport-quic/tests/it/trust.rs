@@ -1,5 +1,7 @@
 //! Tests for which nodes are accepted, and for the reasons that both sides report on rejection.
 
+use std::time::Duration;
+
 use dd_gossip::{Transport, TransportEvent};
 use dd_transport_quic::{Authority, BindError, Identity, QuicConfig, QuicTransport};
 
@@ -154,10 +156,65 @@ async fn an_address_answered_by_another_node_is_refused() {
         "{reason}"
     );
     let (_, reason) = b.refused().await;
+    assert!(reason.contains("a dialled c, but b answered"), "{reason}");
+}
+
+/// Asserts that `node` reports no refusal before `peer` connects to it.
+async fn connect_without_refusal(node: &mut Node, peer: &mut Node) {
+    let (name, peer_name) = (node.transport.node().clone(), peer.transport.node().clone());
+    peer.dial(name.as_str(), node.address());
+    for (side, other) in [(node, peer_name), (peer, name)] {
+        match side.event().await {
+            TransportEvent::Connected { peer } if peer == other => {}
+            event => panic!("{event:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn taking_over_the_address_of_a_restarting_node_is_no_refusal() {
+    let (mut a, mut c) = (Node::dev("a"), Node::dev("c"));
+    let mut reused = config();
+    reused.listen = c.address();
+    a.dial("c", c.address());
+    a.connected("c").await;
+    c.transport.close();
+    c.closed().await;
+    drop(c);
+    a.disconnected("c").await;
+    let mut b = Node::dev_with("b", reused);
+    // Give the dials for c time to reach b.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    connect_without_refusal(&mut b, &mut a).await;
+}
+
+#[tokio::test]
+async fn a_dial_that_outlives_its_address_is_no_refusal() {
+    let (mut a, c) = (Node::dev("a"), Node::dev("c"));
+    let mut reused = config();
+    reused.listen = dd_testkit::free_address().unwrap();
+    a.dial("c", reused.listen);
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    a.transport.forget(&id("c"));
+    a.dial("c", c.address());
+    a.connected("c").await;
+    let mut b = Node::dev_with("b", reused);
+    // The first packet of the old dial is retransmitted after a second.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    connect_without_refusal(&mut b, &mut a).await;
+}
+
+#[tokio::test]
+async fn another_node_at_the_old_address_is_neither_a_namesake_nor_refused() {
+    let mut b = Node::dev("b");
+    let (mut a, original) = (Node::dev("a"), Node::dev("a"));
     assert!(
-        reason.contains("does not match the node or cluster that the peer expected"),
-        "{reason}"
+        a.transport
+            .has_namesake_at(&original.address().to_string())
+            .await
     );
+    assert!(!a.transport.has_namesake_at(&b.address().to_string()).await);
+    connect_without_refusal(&mut b, &mut a).await;
 }
 
 #[tokio::test]
@@ -171,7 +228,10 @@ async fn another_cluster_under_one_authority_is_refused() {
         reason.contains("does not match the expected node"),
         "{reason}"
     );
-    assert!(reason.contains("b.shop.dd"), "{reason}");
+    assert!(
+        reason.contains("shop.dd") && reason.contains("b.mall.dd"),
+        "{reason}"
+    );
     b.refused().await;
 }
 
