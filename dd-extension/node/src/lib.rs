@@ -73,7 +73,7 @@ async fn run_program() -> ExitCode {
     match result {
         Ok(status) => status,
         Err(error) => {
-            print_error(format_args!("error: {error}"));
+            print_error(format_args!("error: {}", error::describe(&error)));
             #[cfg(unix)]
             if error.is::<Unreachable>() {
                 return ExitCode::from(EXIT_UNREACHABLE);

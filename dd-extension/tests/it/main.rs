@@ -76,5 +76,6 @@ mod type_conflicts;
 mod type_mismatches;
 mod unjoined;
 mod updates;
+mod variables;
 mod warnings;
 mod web;

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use dd_gossip::quoting::{NOT_SHOWN, may_be_secret};
 use dd_options::secrets::{ClusterSecretFile, Kind, Line, Spaces, classify};
 use dd_options::text::read_text;
 use dd_status_page::MIN_TOKEN;
@@ -85,7 +86,7 @@ pub(crate) fn passwords(path: &Path) -> Result<Passwords, Failure> {
 
 /// Reads passwords or tokens. `spaces` says whether the caller is going to trim them.
 fn read_secrets(path: &Path, spaces: Spaces) -> Result<Passwords, Failure> {
-    let name = path.display();
+    let name = shown(path);
     let bytes = std::fs::read(path).map_err(|error| format!("{name}: {error}"))?;
     let text = read_text(&bytes[..]).map_or(bytes, String::into_bytes);
     let lines = classify(&text);
@@ -102,6 +103,16 @@ fn read_secrets(path: &Path, spaces: Spaces) -> Result<Passwords, Failure> {
         .into());
     }
     Ok((secrets, Findings::new(path, &lines, used, spaces)))
+}
+
+/// Returns `path` for a message, unless it seems to be the secret itself.
+fn shown(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_on_disk = |it: &Path| it.file_name().is_some() && it.exists();
+    match may_be_secret(&text) && !path.ancestors().any(is_on_disk) {
+        true => format!("the password, token or secret file {NOT_SHOWN}"),
+        false => text,
+    }
 }
 
 /// Reads the change feed tokens from `path`.
@@ -127,7 +138,7 @@ pub(crate) fn tokens(path: &Path) -> Result<(Vec<String>, Findings), Failure> {
 
 /// Reads the cluster's shared secrets from `path`.
 pub(crate) fn cluster_secrets(path: &Path) -> Result<(Vec<String>, Findings), Failure> {
-    let file = ClusterSecretFile::read(path, &path.display())?;
+    let file = ClusterSecretFile::read(path, &shown(path))?;
     let findings = Findings::new(path, &file.lines(), file.used(), Spaces::Trimmed);
     Ok((file.secrets(), findings))
 }
@@ -252,5 +263,13 @@ mod tests {
             let error = read(cluster_secrets, text).unwrap_err();
             assert!(error.contains(why) && !error.contains("hunter2"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_missing_file_is_named_unless_its_name_may_be_the_secret() {
+        let is_shown = |path: &str| shown(Path::new(path)) == path;
+        assert!(is_shown("secrets/production/redis-password"));
+        assert!(is_shown("src/Secrets/Production/RedisPassword"));
+        assert!(!is_shown("/JmQx3Lr+Vd0tYpWc7Zk/1HsNbA5uGeF2oRiT9yKqE4="));
     }
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 use clap::error::{ErrorKind, Result};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command, FromArgMatches as _};
+use dd_gossip::quoting::{NOT_SHOWN, may_be_secret, quotable};
 use dd_options::text::{HAS_INVISIBLE, is_invisible, read_text, trim_invisible};
 use dd_options::variables::{PREFIX, inside_quotes, is_kubernetes_variable, parse_flag};
 use toml::{Table, Value};
@@ -64,8 +65,10 @@ pub(crate) fn matches(
         .filter(|arg| given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine))
         .collect();
     let mut all = arguments.to_vec();
-    let mut sources = Vec::new();
+    let (mut sources, mut secrets) = (Vec::new(), Vec::new());
     for source in [Some(environment), file].into_iter().flatten() {
+        let values = source.values.values().flatten();
+        secrets.extend(values.filter(|it| may_be_secret(it)).cloned());
         let mut added = Vec::new();
         for (name, values) in &source.values {
             let Some(arg) = option(built, name) else {
@@ -88,7 +91,10 @@ pub(crate) fn matches(
         if sources.is_empty() || !error.use_stderr() {
             return error;
         }
-        let text = error.render().to_string();
+        let mut text = error.render().to_string();
+        for secret in secrets {
+            text = text.replace(&secret, NOT_SHOWN);
+        }
         let text = text.strip_prefix("error: ").unwrap_or(&text);
         let text = format!(
             "{}\n\nOptions set outside the command line: {}\n",
@@ -209,7 +215,7 @@ fn from_environment(
         let is = |arg: &&Arg| variable(arg).is_some_and(|name| name == variable_name);
         let arg = options(command).find(is);
         let Some((arg, name)) = arg.and_then(|arg| Some((arg, arg.get_long()?))) else {
-            if !is_kubernetes_variable(variable_name) {
+            if !is_kubernetes_variable(variable_name, &value) {
                 print_error(format_args!(
                     "ignoring {variable_name}: no such option; see `dd-node --help`"
                 ));
@@ -226,7 +232,8 @@ fn from_environment(
         let value = if is_flag(arg) {
             let is_on = parse_flag(value).ok_or_else(|| {
                 invalid(format_args!(
-                    "{variable_name}={value}: expected true or false"
+                    "{variable_name}={}: expected true or false",
+                    quotable(value, usize::MAX)
                 ))
             })?;
             if is_on {
@@ -481,6 +488,16 @@ mod tests {
 
     #[test]
     fn kubernetes_service_variables_are_ignored() {
+        assert!(!is_kubernetes_variable(
+            "DD_NODE_REDIS_PORT",
+            "6379".as_ref()
+        ));
+        assert!(is_kubernetes_variable(
+            "DD_NODE_SERVICE_PORT",
+            "80".as_ref()
+        ));
+        let is_kubernetes_variable =
+            |name: &str| is_kubernetes_variable(name, "tcp://a:1".as_ref());
         for service in ["", "_WEB", "_METRICS"] {
             for suffix in [
                 "SERVICE_HOST",

@@ -310,3 +310,24 @@ mod slow {
         assert!(admin(&["status", "--check"]).starts_with("OK: "));
     }
 }
+
+#[test]
+fn a_secret_in_the_wrong_variable_is_not_printed() {
+    let secret = OLD.repeat(2);
+    for name in ["CLUSTER", "NODES", "SEED", "SERVE", "REDIS_PASSWORD_FILE"] {
+        let mut node = command(&["--dev", "secret", "--node", "a", "--redis", "127.0.0.1:0"]);
+        node.env("DD_NODE_SEED", "127.0.0.1:9");
+        let output = node
+            .env(format!("DD_NODE_{name}"), &secret)
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(errors.contains("may be a secret"), "{name}: {errors}");
+        assert!(!errors.contains(OLD), "{name}: {errors}");
+        assert_eq!(
+            errors.contains("correct --seed"),
+            name == "SEED",
+            "{errors}"
+        );
+    }
+}
