@@ -218,6 +218,31 @@ fn a_campaign_needs_acknowledged_durability_by_default() {
 }
 
 #[test]
+fn the_status_says_why_a_campaign_was_refused() {
+    const STRICT: Role = Role::new("scheduler");
+    simulate(async |machine| {
+        let a = machine.start("a", &["a"], StoreConfig::default()).await;
+        let reports = || {
+            let problems = a.store.problems().unwrap().into_iter();
+            let refused = problems.filter(|it| it.kind.to_string() == "cannot_campaign");
+            Vec::from_iter(refused.map(|it| it.to_string()))
+        };
+        refusal(STRICT, &a.store).await;
+        let report = reports().concat();
+        assert!(
+            report.contains("role scheduler") && report.contains("allow_token_reset"),
+            "{report}"
+        );
+        let _leader = lead(ROLE, &a.store).await;
+        assert_eq!(reports(), [""; 0]);
+        for number in 0..100 {
+            refusal(Role::of(format!("job-{number}")), &a.store).await;
+        }
+        assert_eq!(reports().len(), 16);
+    });
+}
+
+#[test]
 fn a_read_replica_knows_the_leader_but_cannot_campaign() {
     simulate(async |machine| {
         let nodes = machine.seeded(ALL, StoreConfig::default()).await;

@@ -126,16 +126,19 @@ impl Role {
     ///
     /// # Errors
     ///
-    /// Returns a [`CampaignError`] if this node can't campaign, or stops or leaves meanwhile.
+    /// Returns a [`CampaignError`] if this node can't campaign, or stops or leaves meanwhile. If the
+    /// cause is a member's settings or the role, the status also reports `cannot_campaign`.
     pub async fn campaign(&self, store: &Store) -> Result<LeaderGuard, CampaignError> {
         let roles = store.roles();
         roles.check()?;
-        let config = self.config(store)?;
+        let config = self.config(store).map_err(|it| self.report(store, it))?;
         let campaign =
             Campaign::begin(store, config, &self.name).ok_or(CampaignError::AlreadyCampaigning)?;
         let win = async {
             store.ready().await?;
-            self.check_limit(store).await?;
+            let has_room = self.check_limit(store).await;
+            has_room.map_err(|it| self.report(store, it))?;
+            roles.set_refusal(&self.name, None);
             Ok(campaign.win().await)
         };
         // Boxed, so that the caller's future stays small.
@@ -156,6 +159,17 @@ impl Role {
         let roles = store.roles();
         roles.check()?;
         Ok(roles.leader(&self.name).await)
+    }
+
+    /// Shows `error` in the status, because a spawned task may drop it. A read replica is not meant
+    /// to lead.
+    fn report(&self, store: &Store, error: CampaignError) -> CampaignError {
+        if error != CampaignError::NotMember {
+            store
+                .roles()
+                .set_refusal(&self.name, Some(error.to_string()));
+        }
+        error
     }
 
     /// Checks that `store` is set up for elections, and returns their settings.

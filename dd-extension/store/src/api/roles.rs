@@ -12,6 +12,9 @@ use crate::api::Store;
 use crate::error::StoreError;
 use crate::state::roles::{RoleRecord, RoleView};
 
+/// Maximum number of refused campaigns in the status. They usually share their cause.
+const MAX_REFUSED: usize = 16;
+
 /// A store's terms and campaigns for roles.
 #[derive(Clone, Copy, Debug)]
 pub struct Roles<'a>(&'a Store);
@@ -43,6 +46,18 @@ impl<'a> Roles<'a> {
     /// Returns `true` if this node is a read replica.
     pub fn is_reader(self) -> bool {
         self.0.inner.is_reader
+    }
+
+    /// Shows in the status why a campaign for `role` was refused, or that the latest one was not.
+    pub fn set_refusal(self, role: &str, reason: Option<String>) {
+        let mut refused = self.0.inner.roles.refused.lock();
+        let was_refused = refused.remove(role).is_some();
+        if let Some(reason) = reason.filter(|_| refused.len() < MAX_REFUSED) {
+            if !was_refused {
+                log!(warn, role, reason, "this node can't campaign for a role");
+            }
+            refused.insert(role.to_owned(), reason);
+        }
     }
 
     /// Makes the driver follow `role`.

@@ -31,6 +31,8 @@ pub(crate) struct RoleState {
     pub(crate) reachable_indirectly: Mutex<Vec<NodeId>>,
     /// Lock the replica before this.
     pub(crate) followed: Mutex<FollowedRoles>,
+    /// Why the latest campaign for each of these roles was refused.
+    pub(crate) refused: Mutex<BTreeMap<String, String>>,
     /// Set once this process has resigned all its roles for good.
     has_retired: AtomicBool,
 }

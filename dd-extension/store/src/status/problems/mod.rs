@@ -131,3 +131,10 @@ fn format_duration(time: Duration) -> String {
     let (unit, name) = unit.unwrap_or((1, "s"));
     format!("{} {name}", (seconds + unit / 2) / unit)
 }
+
+/// Capitalizes an error message so that it can start a sentence.
+fn capitalize(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().map(|first| first.to_uppercase());
+    first.into_iter().flatten().chain(letters).collect()
+}

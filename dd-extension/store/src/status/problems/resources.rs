@@ -6,7 +6,7 @@ use crdt_core::holds;
 use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::departures::explain_awaited;
-use super::{Diagnosis, ProblemKind, format_duration};
+use super::{Diagnosis, ProblemKind, capitalize, format_duration};
 use crate::CertificateState;
 use crate::api::Store;
 use crate::state::memory::policy::{EVICTION_PERCENT, LOW_PERCENT, MAX_DATA_IN_CEILING};
@@ -336,11 +336,4 @@ fn cause_and_fix(reason: ExpiredValuesKept) -> (&'static str, &'static str) {
              those that are gone permanently",
         ),
     }
-}
-
-/// Capitalizes an error message so that it can start a sentence.
-fn capitalize(text: &str) -> String {
-    let mut letters = text.chars();
-    let first = letters.next().map(|first| first.to_uppercase());
-    first.into_iter().flatten().chain(letters).collect()
 }

@@ -1,14 +1,18 @@
-//! Roles that lack a working leader, although this node campaigns for them.
+//! Roles that lack a working leader, although this node campaigns for them or has tried to.
 
 use crdt_core::printable;
 
-use super::{Diagnosis, ProblemKind};
+use super::{Diagnosis, ProblemKind, capitalize};
 use crate::state::diagnostics::PrimaryOutage;
 use crate::state::roles::Trouble;
 
 impl Diagnosis<'_> {
     pub(super) fn check_roles(&mut self) {
         let now = self.now;
+        for (name, reason) in &self.status.refused_roles {
+            let text = format!("this node can't campaign for the role {}", printable(name));
+            self.report(ProblemKind::CannotCampaign, text, capitalize(reason));
+        }
         for role in &self.status.roles {
             let name = printable(&role.name);
             match &role.trouble {
