@@ -49,6 +49,7 @@ mod node;
 mod own_transports;
 mod owned;
 mod payloads;
+mod periodic_leader;
 mod presence;
 mod problems;
 mod public_paths;
