@@ -196,7 +196,10 @@ async fn login(session: Session, Path(user): Path<String>) -> Result<(), Problem
 }
 
 async fn logout(session: Session) -> Result<(), Problem> {
-    Ok(session.flush().await?)
+    if session.id().is_some() {
+        session.flush().await?;
+    }
+    Ok(())
 }
 
 async fn me(Extension(User(name)): Extension<User>) -> String {

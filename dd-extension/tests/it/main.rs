@@ -37,6 +37,7 @@ mod link_group;
 mod link_handshakes;
 mod link_limits;
 mod links;
+mod login_recipe;
 mod majorities;
 mod member_notes;
 mod members;

@@ -106,3 +106,48 @@ fn requests_that_time_out_together_do_not_exceed_the_local_limit() {
         assert_eq!(responses, ["200 0/2", "200 1/2", "429 0/2"]);
     });
 }
+
+/// Returns a layer on which the client "ann" has the limit `plan`, or else one of 1.
+fn with_plan(store: &Store, plan: Option<u64>) -> RateLimitLayer {
+    per_minute(store, 1).limit_from(move |_| plan)
+}
+
+#[test]
+fn a_limit_from_the_request_holds_across_nodes_and_can_change() {
+    simulate(async |machine| {
+        let nodes = machine.listed(ALL, StoreConfig::default()).await;
+        // Sends requests to all nodes in turn, and returns how many were served.
+        let served = async |plan: Option<u64>| {
+            let mut served = 0;
+            for node in nodes.iter().cycle().take(150) {
+                let response = request(&with_plan(&node.store, plan)).await;
+                assert!(response.ends_with(&format!("/{}", plan.unwrap_or(1))));
+                served += usize::from(response.starts_with("200"));
+            }
+            served
+        };
+        assert_eq!(served(None).await, 1);
+        assert_eq!(served(Some(40)).await, 39);
+        assert_eq!(served(Some(100)).await, 60);
+        assert_eq!(served(Some(10)).await, 0);
+        sleep(60 * SECOND).await;
+        assert_eq!(served(Some(0)).await, 0);
+        assert_eq!(served(Some(10)).await, 10);
+    });
+}
+
+#[test]
+fn a_local_count_follows_the_limit_from_the_request() {
+    simulate(async |machine| {
+        let [a, _b, _c] = machine.listed(ALL, StoreConfig::default()).await;
+        let layer = with_plan(&a.store, Some(2)).count_locally_after(SECOND / 4);
+        machine.network.cut(&id("a"), &id("b"));
+        machine.network.cut(&id("a"), &id("c"));
+        for expected in ["200 1/2", "200 0/2", "429 0/2"] {
+            assert_eq!(request(&layer).await, expected);
+        }
+        let upgraded = layer.clone().limit_from(|_| Some(3));
+        assert_eq!(request(&upgraded).await, "200 0/3");
+        assert_eq!(request(&layer.limit_from(|_| None)).await, "429 0/1");
+    });
+}

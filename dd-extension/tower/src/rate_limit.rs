@@ -51,7 +51,10 @@ pub struct RateLimitLayer {
     wait: Option<Duration>,
     counts: Arc<Mutex<LocalCounts>>,
     key: Arc<dyn Fn(&Parts) -> String + Send + Sync>,
+    limit: Arc<LimitOfRequest>,
 }
+
+type LimitOfRequest = dyn Fn(&Parts) -> Option<u64> + Send + Sync;
 
 impl RateLimitLayer {
     /// Creates a layer that spends one unit of `limit` per request. `key` names the client of a
@@ -79,6 +82,7 @@ impl RateLimitLayer {
             wait: None,
             counts: Arc::default(),
             key: Arc::new(key),
+            limit: Arc::new(|_| None),
         })
     }
 
@@ -96,6 +100,20 @@ impl RateLimitLayer {
     #[must_use]
     pub fn count_locally_after(mut self, wait: Duration) -> Self {
         self.wait = Some(wait).filter(|_| holds!("rate-limit-falls-back-to-the-node"));
+        self
+    }
+
+    /// Takes each client's limit from its request, as for tenants with plans. Where `limit` returns
+    /// `None`, the one that was passed to [`new`](Self::new) applies. The window stays the same.
+    ///
+    /// A client's limit may change at any time, and what it has used in the window still counts.
+    /// While nodes disagree about a limit, the highest applies. Don't let a client choose it.
+    #[must_use]
+    pub fn limit_from(
+        mut self,
+        limit: impl Fn(&Parts) -> Option<u64> + Send + Sync + 'static,
+    ) -> Self {
+        self.limit = Arc::new(limit);
         self
     }
 
@@ -267,9 +285,15 @@ where
     fn call(&mut self, request: Request<In>) -> Self::Future {
         // The future gets the instance that is ready, and a clone stays behind.
         let clone = self.clone();
-        let Self { mut inner, limit } = std::mem::replace(self, clone);
+        let Self {
+            mut inner,
+            mut limit,
+        } = std::mem::replace(self, clone);
         Box::pin(async move {
             let (parts, body) = request.into_parts();
+            if let Some(own) = (limit.limit)(&parts) {
+                limit.budgets = limit.budgets.with_limit(own);
+            }
             let verdict = limit.count((limit.key)(&parts)).await;
             let (mut response, quota) = match verdict {
                 Verdict::Serve(quota) => {
