@@ -134,20 +134,20 @@ pub(super) struct Replay<'a> {
     entries: Vec<Context>,
     events: UnitSum,
     floor: VersionVector,
-    collector: Option<State<'a>>,
+    collector: Option<EncodedState<'a>>,
     /// The names and states of the latest peers, oldest first.
-    peers: VecDeque<(&'a [u8], State<'a>)>,
+    peers: VecDeque<(&'a [u8], EncodedState<'a>)>,
 }
 
 /// An encoded state. Decoding it takes time for each replica id, so we wait until we know that no
 /// later record replaces it.
-struct State<'a> {
+struct EncodedState<'a> {
     bytes: &'a [u8],
     /// The number of records in the context that `bytes` are relative to.
     records: usize,
 }
 
-impl State<'_> {
+impl EncodedState<'_> {
     /// `ours` is the context after `done` of the `entries`, and advances to that of this state.
     fn decode<R>(
         &self,
@@ -219,7 +219,7 @@ impl<'a> Replay<'a> {
         self.context.union(&entries);
         self.entries.push(entries);
         let records = self.entries.len();
-        let state = |bytes| State { bytes, records };
+        let state = |bytes| EncodedState { bytes, records };
         if !collector.is_empty() {
             self.collector = Some(state(collector));
         }

@@ -27,17 +27,17 @@ pub(crate) struct SharedReads {
 /// One subscriber's access to the reads of a document.
 pub(crate) struct Reader {
     shared: Arc<Shared>,
-    state: watch::Receiver<State>,
+    state: watch::Receiver<ReadsState>,
 }
 
 struct Shared {
     all: Arc<SharedReads>,
     key: Key<Records>,
-    state: watch::Sender<State>,
+    state: watch::Sender<ReadsState>,
 }
 
 #[derive(Default)]
-struct State {
+struct ReadsState {
     /// The number of reads that have begun, and whether the last one is still running.
     begun: u64,
     is_reading: bool,

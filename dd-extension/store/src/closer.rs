@@ -29,14 +29,14 @@ use parking_lot::Mutex;
 /// ```
 #[derive(Clone, Debug)]
 #[doc(alias("cancel handle"))]
-pub struct Closer(Arc<Mutex<State>>);
+pub struct Closer(Arc<Mutex<CloserState>>);
 
 /// The stream's side of a [`Closer`]. Dropping it has no effect.
 #[derive(Debug, Default)]
-pub(crate) struct CloseSignal(Arc<Mutex<State>>);
+pub(crate) struct CloseSignal(Arc<Mutex<CloserState>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct CloserState {
     closed: bool,
     waker: Option<Waker>,
 }

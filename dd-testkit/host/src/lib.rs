@@ -25,10 +25,10 @@ const DISK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A [`Host`] that a test controls. Its wall clock advances with tokio's, so it can be paused.
 pub struct SimHost {
-    state: Mutex<State>,
+    state: Mutex<HostState>,
 }
 
-struct State {
+struct HostState {
     rng: Rng,
     /// An instant, and the true time at it.
     epoch: (Instant, SystemTime),
@@ -46,7 +46,7 @@ struct State {
 impl SimHost {
     /// Creates a running host with an empty disk. `seed` determines its random numbers.
     pub fn new(seed: u64) -> Arc<Self> {
-        let state = State {
+        let state = HostState {
             rng: Rng::new(seed),
             epoch: (Instant::now(), UNIX_EPOCH + START),
             clock_offset: 0,

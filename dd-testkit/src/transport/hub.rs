@@ -36,10 +36,10 @@ pub struct HubFaults {
 
 /// Forwards packets between the channels of `PacketLink`s. Clones refer to the same hub.
 #[derive(Clone, Debug)]
-pub struct Hub(Arc<Mutex<State>>);
+pub struct Hub(Arc<Mutex<HubState>>);
 
 #[derive(Debug)]
-struct State {
+struct HubState {
     faults: HubFaults,
     rng: Rng,
     inboxes: BTreeMap<String, Sender<Packet>>,
@@ -54,7 +54,7 @@ impl Hub {
 
     /// Creates a hub without links.
     pub fn new(faults: HubFaults) -> Self {
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(HubState {
             faults,
             rng: Rng::new(1),
             inboxes: BTreeMap::new(),
@@ -132,7 +132,7 @@ impl Hub {
     }
 }
 
-impl State {
+impl HubState {
     fn receivers(&self, from: &str, to: &str) -> Vec<Sender<Packet>> {
         let is_linked = |address: &str| !self.cut_off.contains(address);
         let receives = |address: &str| (to == address || to == Hub::GROUP) && is_linked(address);

@@ -31,7 +31,7 @@ const LOG_TARGET: &str = "dd_extension::redis::scripts::machine";
 
 /// State shared by the Rust functions that scripts call.
 #[derive(Default)]
-struct State {
+struct ScriptState {
     /// The RESP version that the script selected for the replies to its own calls.
     protocol: Cell<Protocol>,
     failure: RefCell<Option<Failure>>,
@@ -50,7 +50,7 @@ pub(crate) struct LuaVm {
     lua: Lua,
     run: Function,
     watchdog: Rc<Watchdog>,
-    state: Rc<State>,
+    state: Rc<ScriptState>,
     compiled: HashMap<Digest, Function>,
 }
 
@@ -91,7 +91,7 @@ impl LuaVm {
         let options = LuaOptions::new().catch_rust_panics(false);
         let lua = Lua::new_with(libraries, options)?;
         let watchdog = Watchdog::new(&lua)?;
-        let state = Rc::new(State::default());
+        let state = Rc::new(ScriptState::default());
         let host = lua.create_table()?;
         host.raw_set("MAX_RESULTS", MAX_RESULTS)?;
         let exceeded =
@@ -330,7 +330,7 @@ fn caught(lua: &Lua, watchdog: &Watchdog, error: Value, as_table: bool) -> mlua:
 
 /// Creates the `redis` table, except for the functions that run commands or build replies. The
 /// prelude adds those.
-fn server(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
+fn server(lua: &Lua, state: &Rc<ScriptState>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let numbers = [
         ("LOG_DEBUG", 0),

@@ -16,10 +16,10 @@ const REPORT_TIME: Duration = Duration::from_secs(60);
 
 /// The messages that were not stored for other nodes, for lack of room.
 #[derive(Default)]
-pub(crate) struct Unrelayed(Mutex<State>);
+pub(crate) struct Unrelayed(Mutex<UnrelayedState>);
 
 #[derive(Default)]
-struct State {
+struct UnrelayedState {
     count: u64,
     last: Option<Instant>,
 }

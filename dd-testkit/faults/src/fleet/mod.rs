@@ -64,10 +64,10 @@ pub enum Scaling {
 
 /// The pods of one run. Clones share them. Pods are numbered in the order of their starts.
 #[derive(Clone)]
-pub struct Fleet(Rc<State>);
+pub struct Fleet(Rc<FleetState>);
 
 /// The state behind a [`Fleet`].
-pub struct State {
+pub struct FleetState {
     journal: Journal,
     network: SimulatedNetwork,
     dns: Dns,
@@ -89,9 +89,9 @@ pub struct State {
 }
 
 impl Deref for Fleet {
-    type Target = State;
+    type Target = FleetState;
 
-    fn deref(&self) -> &State {
+    fn deref(&self) -> &FleetState {
         &self.0
     }
 }
@@ -156,7 +156,7 @@ impl Fleet {
         for checks in [pods::CHECKS, service::CHECKS, recovery::CHECKS] {
             journal.declare(CLUSTER, checks);
         }
-        let fleet = Self(Rc::new(State {
+        let fleet = Self(Rc::new(FleetState {
             journal,
             network,
             dns: Dns::default(),

@@ -26,7 +26,7 @@ pub(super) struct Rename(Deliveries);
 
 /// What a node shows of one item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum ItemState {
     Missing,
     Draft,
     Published,
@@ -65,7 +65,7 @@ async fn create(client: &mut Client) -> Step {
 }
 
 /// Reads both keys of `item` at once, and checks that they are consistent.
-async fn read(client: &mut Client, item: u64) -> Step<State> {
+async fn read(client: &mut Client, item: u64) -> Step<ItemState> {
     let names = names(item);
     let reads = names
         .each_ref()
@@ -75,13 +75,13 @@ async fn read(client: &mut Client, item: u64) -> Step<State> {
     let replies = reply.array();
     let value = payload(item);
     let state = match (&elements(&replies[0])[..], &elements(&replies[1])[..]) {
-        ([], []) => State::Missing,
-        ([draft], [OUTDATED]) if *draft == value => State::Draft,
-        ([], [published]) if *published == value => State::Published,
-        _ => State::Inconsistent,
+        ([], []) => ItemState::Missing,
+        ([draft], [OUTDATED]) if *draft == value => ItemState::Draft,
+        ([], [published]) if *published == value => ItemState::Published,
+        _ => ItemState::Inconsistent,
     };
-    client.expect(state != State::Inconsistent, "half a rename", &reply);
-    if state == State::Published {
+    client.expect(state != ItemState::Inconsistent, "half a rename", &reply);
+    if state == ItemState::Published {
         client.expect(replies[2].integer() > 0, "the TTL was lost", item);
     }
     Ok(state)
@@ -117,13 +117,13 @@ impl Workload for Rename {
             create(client).await?;
         }
         if let Some(added) = client.recent("add")
-            && read(client, added.item).await? == State::Draft
+            && read(client, added.item).await? == ItemState::Draft
             && client.rng.chance(50)
         {
             self.rename(client, added.item).await?;
         }
         for rename in self.0.take_due(client) {
-            let has_arrived = read(client, rename.item).await? == State::Published;
+            let has_arrived = read(client, rename.item).await? == ItemState::Published;
             let excuse = rename.excuse(client, client.node);
             client.expect_unless(excuse, has_arrived, "a rename did not arrive", rename);
         }
@@ -137,9 +137,13 @@ impl Workload for Rename {
             let state = read(client, add.item).await?;
             if renamed.contains(&add.item) {
                 let example = (add.item, state);
-                client.expect(state == State::Published, "a rename was undone", example);
+                client.expect(
+                    state == ItemState::Published,
+                    "a rename was undone",
+                    example,
+                );
             } else if history.is_durable(&add) {
-                client.expect(state != State::Missing, "lost", add);
+                client.expect(state != ItemState::Missing, "lost", add);
             }
         }
         Ok(())

@@ -21,7 +21,7 @@ mod state;
 use std::collections::HashSet;
 use std::fmt;
 
-use state::{State, Step};
+use state::{ModelState, Step};
 
 /// Names of the local calls: insert or remove a set element, increment or reset a counter, delete
 /// their key, and insert an element at two keys in one transaction.
@@ -99,7 +99,7 @@ impl fmt::Display for Fault {
 
 /// A state on the search stack, with its unexplored steps.
 struct Visit {
-    state: State,
+    state: ModelState,
     steps: std::vec::IntoIter<Step>,
     /// Whether the state is quiescent so far: none of the steps explored from it has sent or
     /// delivered a frame.
@@ -109,7 +109,7 @@ struct Visit {
 }
 
 impl Visit {
-    fn new(state: State, by: Option<Step>) -> Self {
+    fn new(state: ModelState, by: Option<Step>) -> Self {
         Self {
             steps: state.steps().into_iter(),
             state,
@@ -132,7 +132,7 @@ pub fn exhaust(bounds: Bounds, mut progress: impl FnMut(u64)) -> Result<Covered,
         let steps = steps.map(|step| step.to_string()).collect();
         Fault { steps, what }
     };
-    let start = State::new(bounds).map_err(|what| fault(&[], None, what))?;
+    let start = ModelState::new(bounds).map_err(|what| fault(&[], None, what))?;
     let mut scratch = String::new();
     let mut known = HashSet::from([start.hash(&mut scratch)]);
     let mut way = vec![Visit::new(start, None)];

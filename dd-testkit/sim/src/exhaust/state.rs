@@ -126,7 +126,7 @@ impl EventLog {
 }
 
 #[derive(Clone)]
-pub(super) struct State {
+pub(super) struct ModelState {
     left: Bounds,
     now: Time,
     nodes: Vec<Rc<Node>>,
@@ -142,7 +142,7 @@ fn name(at: usize) -> Result<NodeId, String> {
         .map_err(|error: dd_gossip::NameError| error.to_string())
 }
 
-impl State {
+impl ModelState {
     /// Creates identical replicas that are connected and have completed their handshakes.
     pub(super) fn new(bounds: Bounds) -> Result<Self, String> {
         let count = bounds.replicas;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::backoff::Backoffs;
-use super::{Link, LinkEvent, RETRANSMIT_DELAY, State};
+use super::{Link, LinkEvent, RETRANSMIT_DELAY, SimulatedState};
 use crate::transport::memory::MemoryTransport;
 
 /// Maximum number of bytes queued for one peer.
@@ -52,7 +52,7 @@ impl SendQueue {
 
 pub(super) struct SlowTransport {
     inner: MemoryTransport,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<SimulatedState>>,
     seeds: BTreeSet<String>,
     /// The nodes that the driver wants to be connected to, apart from the seeds.
     dialled: BTreeSet<NodeId>,
@@ -65,7 +65,7 @@ pub(super) struct SlowTransport {
 }
 
 impl SlowTransport {
-    pub(super) fn new(inner: MemoryTransport, state: Arc<Mutex<State>>) -> Self {
+    pub(super) fn new(inner: MemoryTransport, state: Arc<Mutex<SimulatedState>>) -> Self {
         Self {
             inner,
             state,

@@ -30,14 +30,14 @@ const GROUP_COMMANDS: [&str; 5] = [
 
 /// The properties of a key from which events are derived.
 #[derive(Clone, PartialEq, Eq)]
-struct State {
+struct EventsState {
     kind: Option<String>,
     deadline: Option<u64>,
     /// The number of elements.
     len: usize,
 }
 
-impl State {
+impl EventsState {
     fn read(r: Reader<'_>, name: &[u8]) -> Self {
         Self {
             kind: r.kind(name),
@@ -137,9 +137,9 @@ pub fn with_notifications<'k>(
         return run(w);
     }
     let names = locate(w.database, command, args, keys());
-    let before: Vec<State> = names
+    let before: Vec<EventsState> = names
         .iter()
-        .map(|(database, name)| State::read(w.read().of(*database), name))
+        .map(|(database, name)| EventsState::read(w.read().of(*database), name))
         .collect();
     let events = w.tx.events();
     run(w)?;
@@ -148,7 +148,7 @@ pub fn with_notifications<'k>(
     }
     let is_move = matches!(command, "rename" | "renamenx" | "move");
     for (index, ((database, name), before)) in names.into_iter().zip(before).enumerate() {
-        let after = State::read(w.read().of(database), name);
+        let after = EventsState::read(w.read().of(database), name);
         let event = name_of_event(command, index, args);
         if event.is_some() || before != after || GROUP_COMMANDS.contains(&command) {
             w.effects.written.insert(&key_of(database, name));

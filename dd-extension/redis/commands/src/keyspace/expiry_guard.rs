@@ -13,11 +13,11 @@ use crate::deferral::{Deferrable, Deferral};
 /// Decides which expired values the commands of one transaction may clear.
 pub struct ExpiryGuard<'a> {
     is_believed: &'a dyn Fn(u64) -> bool,
-    state: Cell<State>,
+    state: Cell<ExpiryGuardState>,
 }
 
 #[derive(Clone, Copy)]
-enum State {
+enum ExpiryGuardState {
     Off,
     On,
     /// The running command has met this deadline, which is not believed yet.
@@ -29,7 +29,7 @@ impl<'a> ExpiryGuard<'a> {
     pub fn new(is_believed: &'a dyn Fn(u64) -> bool) -> Self {
         Self {
             is_believed,
-            state: Cell::new(State::Off),
+            state: Cell::new(ExpiryGuardState::Off),
         }
     }
 
@@ -37,23 +37,23 @@ impl<'a> ExpiryGuard<'a> {
     /// Writes outside of this call are not checked.
     #[inline]
     pub fn run<R>(&self, command: impl FnOnce() -> Deferrable<R>) -> Deferrable<R> {
-        let outer = self.state.replace(State::On);
+        let outer = self.state.replace(ExpiryGuardState::On);
         let result = command();
         match self.state.replace(outer) {
-            State::Refused(deadline) => Err(Deferral::CatchUp(deadline).into()),
-            State::Off | State::On => result,
+            ExpiryGuardState::Refused(deadline) => Err(Deferral::CatchUp(deadline).into()),
+            ExpiryGuardState::Off | ExpiryGuardState::On => result,
         }
     }
 
     /// Returns `true` if the store key `key` may be edited or deleted.
     #[inline]
     pub(super) fn allows(&self, tx: &Transaction<'_>, key: &[u8]) -> bool {
-        if let State::On = self.state.get()
+        if let ExpiryGuardState::On = self.state.get()
             && let Some(deadline) = tx.passed_deadline(key)
             && !(self.is_believed)(deadline)
         {
-            self.state.set(State::Refused(deadline));
+            self.state.set(ExpiryGuardState::Refused(deadline));
         }
-        !matches!(self.state.get(), State::Refused(_))
+        !matches!(self.state.get(), ExpiryGuardState::Refused(_))
     }
 }

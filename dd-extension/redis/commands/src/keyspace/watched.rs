@@ -19,14 +19,14 @@ pub const MAX_WATCHED: usize = 10_000;
 
 /// A snapshot of a key: its `(shape, value)` pairs and its deadline, or `None` if it does not
 /// exist.
-type State = Option<(Vec<(Vec<u8>, Node)>, Option<u64>)>;
+type KeySnapshot = Option<(Vec<(Vec<u8>, Node)>, Option<u64>)>;
 
 /// The store keys that one client is watching. They may be in several databases.
 #[derive(Default)]
-pub struct Watched(Vec<(Vec<u8>, State)>, Meter);
+pub struct Watched(Vec<(Vec<u8>, KeySnapshot)>, Meter);
 
 /// Takes a snapshot of everything stored under `key`.
-pub fn state(values: Values<'_>, key: &[u8]) -> State {
+pub fn state(values: Values<'_>, key: &[u8]) -> KeySnapshot {
     let values = Stored::at(values, key)?;
     let nodes = values
         .trees()
@@ -38,7 +38,7 @@ pub fn state(values: Values<'_>, key: &[u8]) -> State {
 ///
 /// Some writes only change metadata. For example, `SADD` re-adds an existing member so that it wins
 /// over a concurrent removal on another node.
-fn is_same(r: Reader<'_>, key: &[u8], before: &State) -> bool {
+fn is_same(r: Reader<'_>, key: &[u8], before: &KeySnapshot) -> bool {
     let now = state(r.values, key);
     if now == *before {
         return true;

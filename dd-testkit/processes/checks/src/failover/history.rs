@@ -46,10 +46,10 @@ impl Event {
 #[derive(Clone)]
 pub(super) struct History {
     began: Instant,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<HistoryState>>,
 }
 
-struct State {
+struct HistoryState {
     phase: Phase,
     events: Vec<Event>,
 }
@@ -58,7 +58,7 @@ impl History {
     pub(super) fn new() -> Self {
         Self {
             began: Instant::now(),
-            state: Arc::new(Mutex::new(State {
+            state: Arc::new(Mutex::new(HistoryState {
                 phase: Phase::Calm,
                 events: Vec::new(),
             })),
@@ -122,7 +122,7 @@ impl History {
         std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, HistoryState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
