@@ -82,10 +82,10 @@ impl Diagnosis<'_> {
             let remedy = "Wait: it joins once a majority can take another member, and otherwise \
                 after a few failure detection periods";
             self.report(ProblemKind::CatchingUp, text, remedy);
-        } else if !status.replica.lost_sources.is_empty() {
+        } else if !status.replica.lost_with_data.is_empty() {
             let text = format!(
                 "this node started empty, and can't reach the members that may have the data: {}",
-                listed(&status.replica.lost_sources)
+                listed(&status.replica.lost_with_data)
             );
             let remedy = "Start one of them, or fix the network. If they are gone for good, give \
                 up their data: remove them with `dd-node remove` (`Cluster::remove` in Rust), or \

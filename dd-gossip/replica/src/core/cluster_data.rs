@@ -1,12 +1,12 @@
 //! Keeps empty nodes from catching up from each other.
 //!
-//! A *source* is a node whose context is evidence of what the cluster holds: it started with data,
-//! bootstrapped the cluster, or has loaded everything from another source. Any other node advertises
-//! [`LACKS_SOURCE`]. Older versions advertise nothing, and so count as sources.
+//! A node *has the cluster's data* if its context is evidence of what the cluster holds: it started
+//! with data, bootstrapped the cluster, or has loaded everything from such a node. Any other node
+//! advertises [`LACKS_CLUSTER_DATA`]. Older versions advertise nothing, and so count as having it.
 //!
 //! Without this distinction, new nodes that are cut off together just after joining would find their
 //! contexts equal, and serve an empty store. They wait for the [members that they have
-//! lost](Core::lost_sources), unless they are a majority. A cluster whose nodes have all lost their
+//! lost](Core::lost_with_data), unless they are a majority. A cluster whose nodes have all lost their
 //! data has to be able to start again.
 
 use crdt_core::holds;
@@ -15,14 +15,14 @@ use dd_gossip_types::NodeId;
 use crate::core::Core;
 use crate::core::incoming_sync::SMALL_BACKLOG;
 use crate::core::peer::control_queue::ControlFrame;
-use crate::core::peer::{LACKS_SOURCE, Peer, Process};
+use crate::core::peer::{LACKS_CLUSTER_DATA, Peer, Process};
 
 /// In a cluster of up to this many nodes, any two are a majority.
 const SMALL_CLUSTER: usize = 3;
 
 impl Process {
-    fn lacks_source(&self) -> bool {
-        self.advertised & LACKS_SOURCE != 0
+    fn lacks_cluster_data(&self) -> bool {
+        self.advertised & LACKS_CLUSTER_DATA != 0
     }
 }
 
@@ -36,38 +36,39 @@ impl Peer {
 
 impl Core {
     /// Returns true if our context is no evidence of what the cluster holds.
-    pub(crate) fn lacks_source(&self) -> bool {
-        !self.startup.is_source && !self.is_reader()
+    pub(crate) fn lacks_cluster_data(&self) -> bool {
+        !self.startup.has_cluster_data && !self.is_reader()
     }
 
-    /// Returns true if the peers have to know that we lack a source. A node that is no member yet
+    /// Returns true if the peers have to know that we lack the data. A node that is no member yet
     /// can't tell how large the cluster is.
-    pub(super) fn must_advertise_lack_of_source(&self) -> bool {
-        self.lacks_source() && (!self.startup.is_admitted() || self.peers.len() >= SMALL_CLUSTER)
+    pub(super) fn must_advertise_lack_of_data(&self) -> bool {
+        self.lacks_cluster_data()
+            && (!self.startup.is_admitted() || self.peers.len() >= SMALL_CLUSTER)
     }
 
-    /// Returns true if we have all events that some source has reported.
-    pub(super) fn has_loaded_from_source(&self) -> bool {
+    /// Returns true if we have all events that some node with the cluster's data has reported.
+    pub(super) fn has_loaded_cluster_data(&self) -> bool {
         let members = self.peers.values().filter(|peer| peer.member);
         members
             .filter_map(Peer::member_process)
-            .filter(|process| !process.lacks_source())
+            .filter(|process| !process.lacks_cluster_data())
             .filter_map(|process| process.catch_up.first_context.as_ref())
             .any(|context| self.has_seen(context))
     }
 
-    /// Makes this replica a source, and tells the peers that may be waiting for one.
-    pub(super) fn become_source(&mut self) {
-        let lacked_source = self.lacks_source();
-        self.startup.is_source = true;
-        if !lacked_source {
+    /// Records that this replica has the cluster's data, and tells the peers that may be waiting.
+    pub(super) fn record_cluster_data_loaded(&mut self) {
+        let lacked_data = self.lacks_cluster_data();
+        self.startup.has_cluster_data = true;
+        if !lacked_data {
             return;
         }
         let hash = self.keys.context_hash() as u64;
         for process in self.peers.processes_mut() {
-            // A peer whose features have not arrived may lack a source too.
+            // A peer whose features have not arrived may lack the data too.
             let is_unknown = process.advertised == 0;
-            if process.was_told_we_lack_source && (process.lacks_source() || is_unknown) {
+            if process.was_told_we_lack_data && (process.lacks_cluster_data() || is_unknown) {
                 process.control.add(ControlFrame::Features);
                 // The peer loads up to our next report, so that must not describe an earlier state.
                 process.control.remove_outdated_same(hash);
@@ -77,17 +78,17 @@ impl Core {
         }
     }
 
-    /// Records whether `node` is a source. Call this before its new `features` are recorded.
-    pub(super) fn handle_source_feature(&mut self, node: &NodeId, features: u64) {
-        let is_waiting = self.lacks_source();
+    /// Records whether `node` has the cluster's data. Call this before recording its `features`.
+    pub(super) fn handle_cluster_data_feature(&mut self, node: &NodeId, features: u64) {
+        let is_waiting = self.lacks_cluster_data();
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
-        peer.may_be_source = features & LACKS_SOURCE == 0;
+        peer.may_have_cluster_data = features & LACKS_CLUSTER_DATA == 0;
         if let Some(process) = &mut peer.process
             && is_waiting
-            && peer.may_be_source
-            && process.lacks_source()
+            && peer.may_have_cluster_data
+            && process.lacks_cluster_data()
         {
             // Its earlier reports say nothing about the cluster. A new one follows.
             process.catch_up.first_context = None;
@@ -106,11 +107,11 @@ impl Core {
 
     /// Returns the unreachable members that keep this replica from catching up, because only they
     /// may have the data.
-    pub(crate) fn lost_sources(&self) -> impl Iterator<Item = &Peer> {
+    pub(crate) fn lost_with_data(&self) -> impl Iterator<Item = &Peer> {
         let members = || self.peers.values().filter(|peer| peer.member);
         let side = members().filter(|peer| self.has_answered(peer)).count() + 1;
         // The names of disposable nodes outlive them, so their replacements may be no majority.
-        // With autoscaling they are candidates, which in turn wait for us to become a source.
+        // With autoscaling they are candidates, which in turn wait for us to have the data.
         let is_candidate = |peer: &&Peer| {
             self.settings.is_autoscaled && !peer.member && peer.member_process().is_some()
         };
@@ -122,8 +123,8 @@ impl Core {
             && !self.is_reader()
             && !self.peers.side(side).is_majority();
         let may_have_everything = move |peer: &Peer| {
-            self.lacks_source()
-                && peer.may_be_source
+            self.lacks_cluster_data()
+                && peer.may_have_cluster_data
                 && !has_replaced_all
                 && holds!("empty-minority-waits-for-a-source")
         };

@@ -54,13 +54,13 @@ fn cut_off_pair() -> Net {
 #[test]
 fn an_empty_minority_waits_until_one_of_its_nodes_reaches_a_source() {
     let mut net = cut_off_pair();
-    assert_eq!(net["e"].status().lost_sources, ["a", "b", "c"].map(node));
+    assert_eq!(net["e"].status().lost_with_data, ["a", "b", "c"].map(node));
     net.connect("a", "d");
     net.run_millis(100);
     for name in ["d", "e"] {
         let status = net[name].status();
         assert_eq!((status.caught_up, status.keys), (true, 1));
-        assert_eq!(status.lost_sources, []);
+        assert_eq!(status.lost_with_data, []);
     }
 }
 
@@ -99,7 +99,7 @@ fn a_minority_that_has_a_source_still_waits_for_a_member_that_had_much_more() {
     net.disconnect("a", "d");
     net.connect("b", "d");
     net.run_millis(MINUTE);
-    assert_eq!(net["d"].status().lost_sources, [node("a")]);
+    assert_eq!(net["d"].status().lost_with_data, [node("a")]);
     assert!(!net["d"].is_caught_up());
 }
 
@@ -210,19 +210,19 @@ fn only_disposable_nodes_replace_all_members_at_once() {
 
 #[test]
 fn two_of_a_static_list_only_wait_for_a_member_that_may_be_a_source() {
-    for may_be_source in [false, true] {
+    for may_have_cluster_data in [false, true] {
         let mut net = Net::of(&FIVE);
         for name in ["d", "e"] {
             net[name].assume_fixed_members();
             net.connect("a", name);
             // Without its features, we can't tell that `a` is empty too.
-            if !may_be_source {
+            if !may_have_cluster_data {
                 net.settle();
             }
             net.disconnect("a", name);
         }
         net.connect("d", "e");
         net.run_millis(10_100);
-        assert_eq!(are_ready(&net, ["d", "e"]), [!may_be_source; 2]);
+        assert_eq!(are_ready(&net, ["d", "e"]), [!may_have_cluster_data; 2]);
     }
 }
