@@ -50,7 +50,10 @@ enum Command {
     StatusPage(status_page::StatusPage),
     OfflineList(offline_list::OfflineList),
     /// Lint the client programs of `failover`
-    LintClients,
+    LintClients {
+        #[arg(value_enum)]
+        languages: failover::Languages,
+    },
     /// Print the browser that the web page checks use, or fail if there is none
     FindBrowser,
 }
@@ -74,7 +77,7 @@ fn main() -> ExitCode {
         Command::RedisClients(clients) => clients.run(),
         Command::StatusPage(page) => page.run(),
         Command::OfflineList(list) => list.run(),
-        Command::LintClients => failover::lint(),
+        Command::LintClients { languages } => failover::lint(languages),
         Command::FindBrowser => browser::find(None).map(|path| println!("{}", path.display())),
     };
     match result {

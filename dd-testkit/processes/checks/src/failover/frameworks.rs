@@ -121,8 +121,23 @@ pub(super) fn install() -> Result<&'static [Framework]> {
 }
 
 /// Runs the linter of each program's language.
-pub(crate) fn lint() -> Result<()> {
-    let tools = ["python3", "npm", "rubocop", "phpcs"];
+pub(crate) fn lint(languages: Languages) -> Result<()> {
+    let (tools, lines) = match languages {
+        Languages::PythonJavascript => (
+            ["python3", "npm"],
+            [
+                "environment/bin/ruff check --extend-select ANN001,ANN2 celery_jobs.py",
+                "node_modules/.bin/eslint bullmq_jobs.js eslint.config.js",
+            ],
+        ),
+        Languages::RubyPhp => (
+            ["rubocop", "phpcs"],
+            [
+                "rubocop --disable-pending-cops sidekiq_jobs.rb",
+                "phpcs --standard=PSR12 sessions.php",
+            ],
+        ),
+    };
     if let Some(missing) = tools.into_iter().find(|tool| !is_installed(tool)) {
         return skip(
             "linting the failover clients",
@@ -130,10 +145,14 @@ pub(crate) fn lint() -> Result<()> {
         );
     }
     install()?;
-    run("environment/bin/ruff check --extend-select ANN001,ANN2 celery_jobs.py")?;
-    run("node_modules/.bin/eslint bullmq_jobs.js eslint.config.js")?;
-    run("rubocop --disable-pending-cops sidekiq_jobs.rb")?;
-    run("phpcs --standard=PSR12 sessions.php")
+    lines.into_iter().try_for_each(run)
+}
+
+/// The clients to lint. The gate leaves out those whose linters nothing else needs.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Languages {
+    PythonJavascript,
+    RubyPhp,
 }
 
 fn folder() -> PathBuf {

@@ -32,7 +32,7 @@ use handover::Witnesses;
 use history::{History, Phase};
 use hosts::{Fault, Hosts, next_node};
 
-pub(crate) use frameworks::lint;
+pub(crate) use frameworks::{Languages, lint};
 
 /// Duration of the first phase, in which nothing fails.
 const CALM: Duration = Duration::from_secs(5);
