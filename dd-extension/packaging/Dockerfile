@@ -20,7 +20,7 @@ USER 7400
 ENV DD_NODE_LISTEN=[::]:7400 DD_NODE_DATA=/data DD_NODE_STATUS=localhost:8080 DD_NODE_METRICS=[::]:7480
 VOLUME /data
 EXPOSE 7400/udp 7480/tcp
-# Nothing answers while the node waits for the others of a cluster that begins. A proxy (`http_proxy`) does not lead to it.
+# /healthz answers 503 while the node waits for a new cluster. `-Y off` bypasses any `http_proxy`.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s \
     CMD ["wget", "-q", "-Y", "off", "-O", "/dev/null", "http://127.0.0.1:7480/healthz"]
 ENTRYPOINT ["dd-node"]
