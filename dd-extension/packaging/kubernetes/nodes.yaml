@@ -9,7 +9,7 @@ spec:
   replicas: 3
   # A cluster begins when all of its nodes are there.
   podManagementPolicy: Parallel
-  # One pod at a time, the next when that is ready: then it has what another one had.
+  # Restart one pod at a time. A pod is ready once it has caught up.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {app: dd-node}
@@ -18,7 +18,7 @@ spec:
       labels: {app: dd-node}
     spec:
       automountServiceAccountToken: false
-      # It hands over what was written, for 10 s at most, and then writes to its disk.
+      # A node hands its writes over for up to 10 s, and then flushes them to disk.
       terminationGracePeriodSeconds: 120
       topologySpreadConstraints:
         - maxSkew: 1

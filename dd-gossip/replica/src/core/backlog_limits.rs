@@ -1,4 +1,12 @@
 //! The sizes of a peer's backlog at which the protocol changes how it sends events.
+//!
+//! A read replica gets each backlog as a push, because a sync would usually be a reconciliation. Its
+//! source keeps the tombstones and transaction records that it has not sent yet. A push only needs
+//! those, so the floors of other members don't prevent it (`dd-gossip/keyspace/src/own_floor.rs`).
+//!
+//! The source stops keeping them if the read replica disconnects or is over [`MAX_FED_EVENTS`]
+//! behind, at half of the tombstone budget, and at a crowded path. Under memory pressure, it only
+//! keeps those of overwrites, which take no space.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Keeps a single fault in place on a calm cluster, while the majority must give
 //! [service](crate::service).
 //!
-//! The times are those of `docs/primary.md`, `docs/leadership.md`, `docs/registry.md`,
+//! The times are those of `docs/primary.md`, `docs/leadership.md`, `docs/owned-keys.md`,
 //! `docs/regions.md` and `docs/operations.md`.
 
 use std::ops::Range;

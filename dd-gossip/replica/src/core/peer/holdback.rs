@@ -9,7 +9,16 @@
 //!
 //! We therefore hold our data back until the member asks, which it does of one peer at a time.
 //! Digests prompt it to. It may be busy with a slow member, so we wait no longer than our transfer
-//! took.
+//! took. The member normally asks within a round trip. Otherwise a majority call that needs it waits
+//! too.
+//!
+//! Two rules elsewhere serve the same purpose. Pushes that were queued before a request don't repeat
+//! it, which would restart the sync. Buffered pushes wait twice as long for their dependencies while
+//! another peer is sending.
+//!
+//! Two rules are left out on purpose, because each would stall healthy members
+//! (`dd-testkit/sim/tests/it/healthy_nodes.rs`). A sender does not pause when an acknowledgement is
+//! late. A node does not fetch less often through a third one while its direct link is slow.
 
 use std::time::Duration;
 

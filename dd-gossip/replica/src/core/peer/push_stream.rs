@@ -5,11 +5,18 @@
 //!
 //! We therefore request nothing after a comparison with a peer whose pushes are arriving. Its next
 //! push either delivers what we lack, or depends on it and so triggers a request. If no push
-//! follows, we compare again.
+//! follows for 250 ms, we compare again. That can delay the request for a third node's events by up
+//! to 500 ms.
 //!
 //! Two nodes that receive a third one's pushes are never equal either, so each digest starts a sync,
 //! and a burst of writes copies most of its snapshot. Their routine comparisons therefore send a
-//! context instead. Its receiver can see that it only lacks those pushes, and waits for them.
+//! context instead. Its receiver can see that it only lacks those pushes, and waits for them. A node
+//! that is ahead does not reply to a context, so we still send digests while we are pushing
+//! ourselves, and otherwise one every 8 s.
+//!
+//! A quorum read also waits 250 ms for the events that a response reports. If their writer is not
+//! connected, a member that has caught up requests them at once, unless it is already syncing or the
+//! cluster has regions. Beside a broken link, each read can therefore cost a sync.
 
 use std::time::Duration;
 
