@@ -30,7 +30,6 @@ use config::sources;
 #[cfg(unix)]
 use control::client::{EXIT_UNREACHABLE, Unreachable};
 use error::Failure;
-use process::output::print_error;
 use process::{allocator, huge_pages, logs, output, standard_error};
 
 /// Runs `dd-node` with the command-line arguments of this process.
@@ -45,6 +44,8 @@ pub fn main() -> ExitCode {
 async fn run_program() -> ExitCode {
     let huge_pages = huge_pages::disable();
     allocator::configure();
+    // Parsing a node's options can already warn.
+    let queued = standard_error::start_queue();
     let mut command = Cli::command();
     let arguments: Vec<_> = std::env::args_os().collect();
     if arguments.iter().any(|argument| argument == "-h") {
@@ -52,11 +53,13 @@ async fn run_program() -> ExitCode {
     }
     let (cli, matches) = sources::matches(&command, &arguments, std::env::vars_os())
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)))
-        .unwrap_or_else(|error| error.exit());
-    let queued = match cli.subcommand {
-        Some(_) => Ok(()),
-        None => standard_error::start_queue(),
-    };
+        .unwrap_or_else(|error| {
+            standard_error::flush();
+            error.exit()
+        });
+    if cli.subcommand.is_some() {
+        standard_error::bypass_queue();
+    }
     logs::start(cli.args.log_format);
     if let (Err(error), None) = (huge_pages, &cli.subcommand) {
         tracing::warn!(
@@ -73,7 +76,7 @@ async fn run_program() -> ExitCode {
     match result {
         Ok(status) => status,
         Err(error) => {
-            print_error(format_args!("error: {}", error::describe(&error)));
+            standard_error::print_fatal(error::describe(&error));
             #[cfg(unix)]
             if error.is::<Unreachable>() {
                 return ExitCode::from(EXIT_UNREACHABLE);

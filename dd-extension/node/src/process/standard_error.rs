@@ -1,12 +1,14 @@
 //! Writes standard error on its own thread, so that a log that nobody reads can't hang a node.
 //!
 //! Lines wait in a bounded queue. Those that don't fit are dropped, and a warning with their number
-//! takes their place. Without the queue, as in a subcommand, a write blocks and drops nothing.
+//! takes their place. A subcommand bypasses the queue, so its writes block and drop nothing.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::io::{self, Write, stderr};
 use std::panic::PanicHookInfo;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -20,13 +22,14 @@ const MAX_QUEUED_BYTES: usize = 1 << 20;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: OnceLock<Arc<Queue>> = OnceLock::new();
+static IS_BYPASSED: AtomicBool = AtomicBool::new(false);
 
 /// A writer for standard error. Each write must be a whole line.
 pub(super) struct StandardError;
 
 impl Write for StandardError {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        match QUEUE.get() {
+        match QUEUE.get().filter(|_| !IS_BYPASSED.load(Ordering::Relaxed)) {
             Some(queue) => queue.push(line),
             None => stderr().write_all(line)?,
         }
@@ -46,6 +49,19 @@ pub(crate) fn start_queue() -> io::Result<()> {
     Ok(())
 }
 
+/// Makes all further writes block until standard error has taken them.
+pub(crate) fn bypass_queue() {
+    IS_BYPASSED.store(true, Ordering::Relaxed);
+}
+
+/// Prints the `cause` of an exit or a panic. A long backlog is dropped, because it would hide that.
+pub(crate) fn print_fatal(cause: impl Display) {
+    if let Some(queue) = QUEUE.get() {
+        queue.drop_long_backlog();
+    }
+    print_error(format_args!("error: {cause}"));
+}
+
 /// Waits until the queued lines are written, for at most [`FLUSH_TIMEOUT`].
 pub(crate) fn flush() {
     if let Some(queue) = QUEUE.get() {
@@ -58,8 +74,8 @@ fn report_panic(panic: &PanicHookInfo<'_>) {
     let name = thread.name().unwrap_or("unnamed");
     let place = panic.location().map(ToString::to_string);
     let message = panic.payload_as_str().unwrap_or("no message");
-    print_error(format_args!(
-        "error: thread '{name}' panicked at {}: {message}",
+    print_fatal(format_args!(
+        "thread '{name}' panicked at {}: {message}",
         place.unwrap_or_default()
     ));
     let backtrace = Backtrace::capture();
@@ -116,6 +132,19 @@ impl Queue {
             backlog.entries.push_back(Entry::Dropped(1));
         }
         self.changed.notify_all();
+    }
+
+    fn drop_long_backlog(&self) {
+        let backlog = &mut *self.backlog.lock();
+        if backlog.bytes > MAX_QUEUED_BYTES / 2 {
+            let lines = backlog.entries.drain(..).map(|entry| match entry {
+                Entry::Line(_) => 1,
+                Entry::Dropped(count) => count,
+            });
+            let dropped = Entry::Dropped(lines.sum());
+            backlog.entries.push_back(dropped);
+            backlog.bytes = 0;
+        }
     }
 
     /// Records that the previous line is written, and waits for the next.
@@ -184,6 +213,17 @@ mod tests {
         assert!(dropped > 0 && total - dropped >= MAX_QUEUED_BYTES / 1000);
         queue.push(b"later\n");
         assert_eq!(lines.next().unwrap(), "later");
+    }
+
+    #[test]
+    fn a_full_queue_makes_room_for_the_cause_of_an_exit() {
+        let queue = Queue::default();
+        (0..2048).for_each(|_| queue.push(&[b'x'; 1024]));
+        queue.drop_long_backlog();
+        queue.push(b"the cause");
+        queue.drop_long_backlog();
+        assert!(queue.next_line().starts_with(b"dropped 2048 "));
+        assert_eq!(queue.next_line(), b"the cause");
     }
 
     /// Runs itself in a second process, because the hook and the queue are global.

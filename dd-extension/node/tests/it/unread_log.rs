@@ -18,7 +18,8 @@ fn full_stream() -> (UnixStream, OwnedFd) {
 #[test]
 fn a_node_serves_and_stops_although_its_log_is_full() {
     let (_reader, writer) = full_stream();
-    let mut node = Program::spawn(command(&ALONE).env("RUST_LOG", "debug").stderr(writer));
+    let variables = [("RUST_LOG", "debug"), ("DD_NODE_UNKNOWN", "1")];
+    let mut node = Program::spawn(command(&ALONE).envs(variables).stderr(writer));
     assert_eq!(node.ask("add hits 1"), "ok 1");
     node.signal("TERM");
     assert!(node.end().success());
