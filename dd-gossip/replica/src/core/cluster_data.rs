@@ -6,8 +6,8 @@
 //!
 //! Without this distinction, new nodes that are cut off together just after joining would find their
 //! contexts equal, and serve an empty store. They wait for the [members that they have
-//! lost](Core::lost_with_data), unless they are a majority. A cluster whose nodes have all lost their
-//! data has to be able to start again.
+//! lost](Core::lost_with_data), unless they are a majority. A cluster whose nodes have all lost
+//! their data has to be able to start again.
 
 use crdt_core::holds;
 use dd_gossip_types::NodeId;

@@ -141,7 +141,8 @@ impl<'p> Node<'p> {
         Ok(found.map(Value::to_string))
     }
 
-    /// Waits until the node reports `kind` with `text`, or without a `text`, until it no longer does.
+    /// Waits until the node reports `kind` with `text`, or without a `text`, until it no longer
+    /// does.
     fn wait_for(&self, kind: &str, text: Option<&str>) -> Result<()> {
         let began = Instant::now();
         loop {

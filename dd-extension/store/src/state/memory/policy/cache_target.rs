@@ -6,9 +6,9 @@
 //!   and [`EVICTION_PERCENT`].
 //! * *Halved:* a transfer did not fit, so it is below that range until there is room again.
 //! * *Making room:* it is halved, and the data has yet to get there. The peer asks again at once, so
-//!   meanwhile nothing waits for transfers, and their snapshots are kept short: close to the ceiling,
-//!   a new transfer is abandoned as soon as the changes could have taken 5 % of it, even if the
-//!   process has not grown. If that happens after this phase has timed out, it begins again.
+//!   meanwhile nothing waits for transfers, and their snapshots are kept short: close to the
+//!   ceiling, a new transfer is abandoned as soon as the changes could have taken 5 % of it, even
+//!   if the process has not grown. If that happens after this phase has timed out, it begins again.
 
 use std::time::Duration;
 
