@@ -52,6 +52,8 @@ struct Workload {
     is_sticky: bool,
     /// Whether devices restart and nodes lose their caches, every `UNSTEADY_EDITS`.
     is_unsteady: bool,
+    /// Whether a device syncs before each edit, so that no two edits are concurrent.
+    polls_first: bool,
 }
 
 /// Where each edit records its time, including those of the earlier IDs.
@@ -200,6 +202,9 @@ async fn measure(workload: Workload) -> Result<Costs> {
             let node = bench.rng.below(NODES.len());
             bench.nodes[node] = open(&bench.cluster.store(NODES[node]), CACHE_SIZE);
         }
+        if workload.polls_first {
+            bench.sync(at, &mut devices[at], workload.is_sticky).await?;
+        }
         workload.edit(&mut devices[at], random)?;
         let first = bench.requests.len();
         bench.sync(at, &mut devices[at], workload.is_sticky).await?;
@@ -237,6 +242,7 @@ fn plain(tasks: u64, edits: usize) -> Workload {
         stamp: Stamp::Nowhere,
         is_sticky: false,
         is_unsteady: false,
+        polls_first: false,
     }
 }
 
@@ -271,6 +277,13 @@ fn main() -> Result {
         ("4000 IDs", aged(4000)),
         ("4000 IDs, with restarts and evictions", unsteady(4000)),
         ("1000 IDs, with a shared stamp", stamped(Stamp::Shared, 200)),
+        (
+            "1000 IDs, with a shared stamp and a poll before each edit",
+            Workload {
+                polls_first: true,
+                ..stamped(Stamp::Shared, 2000)
+            },
+        ),
         (
             "1000 IDs, with a stamp per task",
             stamped(Stamp::PerTask, 2000),
