@@ -157,6 +157,7 @@ impl Client {
         let Ok(Ok(replies)) = outcome else {
             return Err(Interrupted::Disconnected);
         };
+        request.record_size(self.world());
         if is_served {
             request.check_time(self.world(), excuse);
         }

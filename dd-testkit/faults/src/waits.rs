@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dd_host::Host;
 use dd_store::MAX_WRITE_WAIT;
+use dd_store::types::Dot;
 
 use crate::checks::Excuse;
 use crate::health::{DELIVERY_TIME, QUORUM_TIME};
@@ -16,7 +17,7 @@ use crate::world::World;
 const PROMPT: Duration = Duration::from_millis(5);
 /// Extra time for each command of a pipeline that backpressure slows down.
 pub(crate) const TIME_PER_COMMAND: Duration = Duration::from_millis(5);
-/// Number of events, or KiB, that a peer may always lack without slowing a writer.
+/// Number of events plus KiB that a peer may always lack without slowing a writer.
 const MIN_WINDOW: u64 = 64;
 /// Time after which a silent peer no longer slows a writer. It counts from the first write that the
 /// peer has missed, because nothing else shows the writer that it makes no progress.
@@ -66,9 +67,8 @@ impl<'a> Request<'a> {
     pub(crate) fn new(world: &World, node: usize, commands: &'a str) -> Self {
         let mut behind = Vec::new();
         let latest = world.latest_event(node);
-        if let Some(mut event) = latest.filter(|it| it.seq > MIN_WINDOW / 2) {
-            // The other half of the window may be acknowledgements in flight.
-            event.seq -= MIN_WINDOW / 2;
+        // The other half of the window may be acknowledgements in flight.
+        if let Some(event) = latest.and_then(|it| half_a_window_before(world, node, it)) {
             behind.extend((0..world.machines.len()).filter(|peer| !world.has_event(*peer, event)));
         }
         let old = world.event_before(node, world.now().saturating_sub(STALL_TIME));
@@ -84,6 +84,17 @@ impl<'a> Request<'a> {
                 .process(node)
                 .is_some_and(|it| it.store().is_some_and(|store| !store.by_bytes().has_room())),
             shortest_ttl: shortest_ttl(world, node, commands),
+        }
+    }
+
+    /// Records the size of the request, which has just been answered, if it has created events.
+    pub(crate) fn record_size(&self, world: &World) {
+        let latest = world.latest_event(self.node);
+        if let Some(latest) = latest.filter(|it| it.seq > self.events_before) {
+            let first = Dot::new(latest.replica, self.events_before + 1);
+            let mut writes = world.machines[self.node].recent_writes.borrow_mut();
+            writes.retain(|(it, _)| it.replica == first.replica && it.seq + MIN_WINDOW > first.seq);
+            writes.push((first, self.commands.len() as u64));
         }
     }
 
@@ -114,6 +125,21 @@ impl<'a> Request<'a> {
     fn time_when_slowed(&self, world: &World) -> Duration {
         MAX_WRITE_WAIT + TIME_PER_COMMAND * self.weight(world) as u32
     }
+}
+
+/// Returns the newest event of `node` from which its writes up to `latest` weigh more than half a
+/// window. Each event and each KiB weighs one.
+fn half_a_window_before(world: &World, node: usize, latest: Dot) -> Option<Dot> {
+    let writes = world.machines[node].recent_writes.borrow();
+    let weight = |from: &Dot| {
+        let is_later = |first: &Dot| first.replica == from.replica && first.seq >= from.seq;
+        let later = writes.iter().filter(|(first, _)| is_later(first));
+        latest.seq - from.seq + 1 + later.map(|(_, bytes)| bytes).sum::<u64>() / 1024
+    };
+    (1..=latest.seq)
+        .rev()
+        .map(|seq| Dot::new(latest.replica, seq))
+        .find(|event| weight(event) > MIN_WINDOW / 2)
 }
 
 fn timeout_of_wait(_: &World, request: &Request<'_>) -> Option<Duration> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dd_fault_test::{Deployment, Scenario};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::primary::with_primary;
 use crate::primary_outages::with_fsync;
@@ -124,4 +124,30 @@ fn clients_leave_a_node_that_becomes_a_stray() {
     let report = dd_fault_test::run(1166).unwrap_or_else(|report| panic!("{report}"));
     let has_follower = report.log.concat().contains("n4 has merged: Some(false)");
     assert!(has_follower, "the seed has changed: {report}");
+}
+
+/// Seed 6900147. A few large values fill a peer's window, although they are few events.
+#[test]
+fn large_values_slow_a_writer_whose_peer_lacks_few_events() {
+    Scenario::new(2).run(async |cluster| {
+        let value = "x".repeat(3000);
+        let write = async |prefix: &str, count| {
+            let start = Instant::now();
+            for key in 0..count {
+                let command = format!("SET {prefix}:{key} {value}");
+                cluster.call(0, &command).await;
+            }
+            start.elapsed()
+        };
+        // Late acknowledgements shrink the window to its minimum.
+        cluster.throttle(0, 1, 100_000);
+        for round in ["a", "b", "c", "d"] {
+            write(round, 25).await;
+            sleep(Duration::from_secs(2)).await;
+        }
+        cluster.heal();
+        cluster.delay(0, 1, Duration::from_millis(10));
+        sleep(Duration::from_secs(3)).await;
+        assert!(write("e", 20).await >= Duration::from_millis(10));
+    });
 }
