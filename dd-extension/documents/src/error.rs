@@ -1,4 +1,4 @@
-//! What can go wrong with a document.
+//! The errors of document calls.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ pub enum DocumentError {
     /// The key holds a document of another type, or a value that is not a document.
     #[error("the key holds {stored}, not a document of the type {requested}: use another prefix")]
     OtherType {
-        /// The [shape](crdt_core::Shape) of what is stored.
+        /// The [shape](crdt_core::Shape) of the stored value.
         stored: String,
         /// The shape of the documents that the caller expects.
         requested: String,
@@ -46,7 +46,7 @@ pub enum DocumentError {
     /// [`max_request_size`](crate::Documents::max_request_size).
     #[error("the request has {len} bytes, and the maximum is {max}: split the document")]
     RequestTooLarge {
-        /// Its length in bytes.
+        /// The length of the request in bytes.
         len: usize,
         /// The maximum length in bytes.
         max: usize,
@@ -82,7 +82,7 @@ pub enum DocumentError {
     Store(#[from] StoreError),
 }
 
-/// What to do about unmerged records.
+/// The advice for a document with unmerged records.
 pub(crate) const REMEDY: &str = "let all nodes connect, upgrade this node if others are newer, and \
     let the devices sync. If that does not help, move the document to a new name";
 

@@ -1,4 +1,4 @@
-//! What a request or an update may add to a document.
+//! Limits the size of requests, and the growth that they and updates cause.
 //!
 //! There are three checks, each before the work that it protects:
 //!

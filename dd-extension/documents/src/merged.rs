@@ -21,7 +21,7 @@ use crate::record::{Changes, RecordId, RecordName, Records, Whole, bytes_of};
 pub(crate) const RECORD_OVERHEAD: usize = 64;
 /// Heap size in bytes of an entry in one of our maps, including the unused slots of their nodes.
 const ENTRY_BYTES: usize = 32;
-/// The same for a waiting record, which also has a small context.
+/// Heap size in bytes of a waiting record, which also has a small context.
 const WAITING_BYTES: usize = 512;
 
 /// The value of a set of records.
@@ -118,7 +118,7 @@ impl Merged {
         Ok(merged)
     }
 
-    /// Adds those of `records` that are new. Returns `None` if that could give another value than
+    /// Adds the new ones among `records`. Returns `None` if the result could differ from that of
     /// [`load`](Self::load).
     pub(crate) fn extend(mut self, records: &Snapshot<Records>) -> Option<Self> {
         let before = std::mem::replace(&mut self.records, records.clone());

@@ -96,7 +96,7 @@ impl<'de> Deserialize<'de> for RecordBytes {
     }
 }
 
-/// Borrows the record in `register`. A malformed payload gives no bytes, which is no valid record.
+/// Borrows the record in `register`. A malformed payload gives an empty, invalid record.
 pub(crate) fn bytes_of(register: LwwRegisterView<'_, RecordBytes>) -> &[u8] {
     let payload = register.encoded().unwrap_or_default();
     Reader::new(payload).bytes().unwrap_or_default()

@@ -11,7 +11,7 @@ use crate::error::REMEDY;
 /// Maximum number of documents that are reported. Further ones appear as these recover.
 const MAX_REPORTED: usize = 16;
 
-/// The keys of the affected documents, each with what it has instead of readable records.
+/// The keys of the affected documents, each with a description of its unreadable records.
 #[derive(Default)]
 pub(crate) struct Reports(Mutex<BTreeMap<String, String>>);
 

@@ -109,7 +109,7 @@ impl Stored<'_> {
     }
 }
 
-/// What a document needs that no call may ever do.
+/// Background work that a document needs, because no call may ever open it again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Upkeep {
     None,

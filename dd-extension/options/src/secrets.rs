@@ -28,7 +28,7 @@ const MIN_PADDED_SECRET: usize = 32;
 const END_MARKERS: [&[u8]; 4] = [b"EOF", b"EOT", b"EOL", b"END"];
 const GENERATE: &str = "generate one with `openssl rand -hex 32`";
 
-/// What a line looks like, ordered from most to least likely to be meant as a secret.
+/// The classes of lines, ordered from most to least likely to be meant as a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Any line that looks like none of the others.
@@ -43,10 +43,10 @@ pub enum Kind {
     WrappedTail,
 }
 
-/// What happens to the whitespace that is left around a [`Line`].
+/// The treatment of the whitespace that is left around a [`Line`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spaces {
-    /// It is part of the secret.
+    /// The whitespace is part of the secret.
     Kept,
     /// The caller removes it.
     Trimmed,
@@ -59,7 +59,7 @@ pub struct Line<'t> {
     pub number: usize,
     /// The contents.
     pub text: &'t [u8],
-    /// What the line looks like.
+    /// The class of the line.
     pub kind: Kind,
 }
 
@@ -151,7 +151,7 @@ impl ClusterSecretFile {
     ///
     /// # Errors
     ///
-    /// Returns a message if the file can't be read, is no text, or has no secret.
+    /// Returns a message if the file can't be read, is not text, or has no secret.
     pub fn read(path: &Path, name: &impl Display) -> Result<Self, String> {
         let mut bytes = Vec::new();
         File::open(path)

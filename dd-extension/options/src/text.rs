@@ -9,7 +9,7 @@ use std::io::{self, BufRead, ErrorKind, Read};
 /// Maximum line length in bytes: the largest register payload, plus room for a command and a key.
 pub const MAX_LINE: usize = 64 * 1024 * 1024 + 64 * 1024;
 
-/// What to tell the author of a line that has an [invisible](is_invisible) character.
+/// The advice for a line that has an [invisible](is_invisible) character.
 pub const HAS_INVISIBLE: &str =
     "The line has a no-break space, a control character or an invisible one: type it again";
 

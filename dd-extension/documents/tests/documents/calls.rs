@@ -1,4 +1,4 @@
-//! What each call does, and how it fails.
+//! The effects and errors of each call.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What bounds a document, its records and its requests.
+//! The limits on a document, its records and its requests.
 
 use crdt_core::{OrSet, OrSetEdit};
 use dd_documents::MAX_UNMERGED_RECORDS;

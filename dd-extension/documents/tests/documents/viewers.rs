@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What a poll has cost, and how it ended.
+/// The cost and the outcome of a poll.
 struct Poll {
     bytes: usize,
     has_ignored_edits: bool,
