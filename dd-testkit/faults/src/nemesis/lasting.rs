@@ -66,6 +66,26 @@ fn forces_detour(world: &World, fault: LastingFault, node: usize, others: &[usiz
     }
 }
 
+/// Returns true if `node` loses all links to one region, but can get its changes through a third. If
+/// it is the gateway, it keeps forwarding them late, so no other member may take over.
+fn allows_detour(world: &World, node: usize, others: &[usize]) -> bool {
+    let region = |node| world.settings.region_of(node);
+    let is_cut = |of| (0..world.size).all(|it| region(it) != region(of) || others.contains(&it));
+    let remote = || (0..world.size).filter(|it| region(*it) != region(node));
+    remote().any(is_cut) && !remote().all(is_cut)
+}
+
+/// Returns the time that a call may take during `fault`, which cuts `node` off from `others`.
+fn patience(world: &World, fault: LastingFault, node: usize, others: &[usize]) -> Duration {
+    if forces_detour(world, fault, node, others) {
+        detour_time(world)
+    } else if fault == LastingFault::RegionLinks && allows_detour(world, node, others) {
+        GATEWAY_CHANGE_TIME
+    } else {
+        PATIENCE
+    }
+}
+
 /// A fault of one node that leaves a healthy majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastingFault {
@@ -203,10 +223,7 @@ impl Nemesis {
             primary: (primary, term),
             failed: times.map(|(_, unlisting)| (node, since + unlisting)),
             unlinked: None,
-            patience: match forces_detour(&world, fault, node, &others) {
-                true => detour_time(&world),
-                false => PATIENCE,
-            },
+            patience: patience(&world, fault, node, &others),
             gateway_change: since..since + gateway_change_time(&world),
             port_outage: outage.clone().filter(|_| node == primary),
             role_outage: outage.filter(|_| node == leader),

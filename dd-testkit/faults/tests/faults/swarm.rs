@@ -96,3 +96,13 @@ fn a_silent_peer_only_stalls_once_it_has_missed_a_write() {
         &["pub/sub", "atomic", "Split: [1, 0]"],
     );
 }
+
+/// In this seed, a gateway loses its link to the only member of a region. It fetches that member's
+/// writes through the third region and forwards them, so its neighbour takes over late.
+#[test]
+fn a_gateway_may_keep_forwarding_through_a_third_region() {
+    let report = pass(&Swarm::new(SwarmKind::Regions), 27_070_982);
+    let fault = "lasting RegionLinks: n3 and [1, 2], primary n0";
+    let is_unchanged = report.log.concat().contains(fault);
+    assert!(is_unchanged, "the seed has changed: {report}");
+}
