@@ -31,7 +31,8 @@ const STOP_TIME: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// When the primary hands over because one of its links is broken.
 const LINK_HANDOVER: Range<Duration> = Duration::from_secs(12)..Duration::from_secs(15);
-/// Time in which other members replace a gateway and a source that have stopped delivering.
+/// Time in which other members replace a gateway and a source that have stopped delivering. It is
+/// also the longest that one call may wait for that.
 const GATEWAY_CHANGE_TIME: Duration = Duration::from_secs(3);
 /// Share of the lasting faults with regions that are [`LastingFault::RegionLinks`].
 const REGION_LINKS_PERCENT: usize = 40;
@@ -67,7 +68,7 @@ fn forces_detour(world: &World, fault: LastingFault, node: usize, others: &[usiz
 }
 
 /// Returns true if `node` loses all links to one region, but can get its changes through a third. If
-/// it is the gateway, it keeps forwarding them late, so no other member may take over.
+/// it is the gateway, it keeps forwarding them with a delay, which postpones a takeover.
 fn allows_detour(world: &World, node: usize, others: &[usize]) -> bool {
     let region = |node| world.settings.region_of(node);
     let is_cut = |of| (0..world.size).all(|it| region(it) != region(of) || others.contains(&it));
