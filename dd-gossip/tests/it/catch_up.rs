@@ -7,7 +7,7 @@ use dd_testkit::FaultyDisk;
 
 use crate::disk::open;
 use crate::support::net::Net;
-use crate::support::{node, restarted};
+use crate::support::{craft, node, restarted};
 
 const MINUTE: u64 = 60_000;
 
@@ -68,6 +68,40 @@ fn new_nodes_are_not_ready_while_their_source_is_slow() {
         assert!(net[name].is_caught_up());
         assert_eq!(net[name].status().keys, 1500);
     }
+}
+
+#[test]
+fn an_empty_node_on_a_slow_link_loads_from_one_member() {
+    let mut net = Net::of(&["a", "b", "d"]);
+    fill(&mut net, "a");
+    net.connect("a", "b");
+    net.run_millis(1000);
+    set_members(&mut net, "d", &[("a", Up), ("b", Up), ("d", Up)]);
+    net.connect("a", "d");
+    while !net["a"].memory_readings().is_sending {
+        net.deliver_one().expect("d sends a request");
+    }
+    net.pause_link("a", "d");
+    net.connect("b", "d");
+    net.run_millis(1000);
+    // Lost packets make the sync pause for longer than `hold`, while the writes continue.
+    for n in 0..10 {
+        net.write::<LwwRegister<u64>>("b", "busy", |value| value.set(&n));
+        loop {
+            let frame = net.poll("a", "d").expect("a has more data");
+            net.deliver("a", "d", &frame);
+            if craft::kind(&frame) == craft::DATA {
+                break;
+            }
+        }
+        net.run_millis(1000);
+    }
+    let keys = net["d"].status().keys;
+    assert!(keys < 1500, "b has sent the data too: {keys}");
+
+    // It still gives up a source that stays silent.
+    net.run_millis(7000);
+    assert_eq!(net["d"].status().keys, 1501);
 }
 
 #[test]
