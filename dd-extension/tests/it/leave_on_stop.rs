@@ -263,3 +263,31 @@ async fn a_stop_waits_for_a_loading_member_to_fill_its_gaps() {
     assert_eq!(a.dd.stop().await, Ok(()));
     assert_eq!(loaded(), 5000);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_loads_over_a_slow_link_stops_unless_it_is_cut_off() {
+    const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
+    for (is_cut_off, expected) in [(false, Ok(())), (true, Err(StopError::TimedOut))] {
+        let hub = Hub::new(HubFaults {
+            bytes_per_sec: Some(8000),
+            ..HubFaults::default()
+        });
+        let config = |name| over(&hub, name, "host").leave_on_stop();
+        let a = Cluster::bootstrap(config("a")).await.unwrap();
+        let a = Node::start(a, StoreConfig::default()).await;
+        let text = "x".repeat(10_000);
+        for key in 0..200 {
+            a.store
+                .update(&VALUES.key(key), |it| it.set(&text))
+                .unwrap();
+        }
+        let b = soon(Cluster::join(config("b"))).await.unwrap();
+        let b = Node::start(b, StoreConfig::default()).await;
+        sleep(30 * SECOND).await;
+        hub.set_cut_off("b@host", is_cut_off);
+        sleep(SECOND).await;
+        let keys = b.store.status().unwrap().replica.keys;
+        assert!((1..200).contains(&keys), "{keys}");
+        assert_eq!(b.dd.stop().await, expected);
+    }
+}

@@ -105,6 +105,40 @@ fn an_empty_node_on_a_slow_link_loads_from_one_member() {
 }
 
 #[test]
+fn a_loading_node_only_relies_on_a_member_that_stays_and_has_more() {
+    let mut net = Net::of(&["a", "d", "e"]);
+    fill(&mut net, "a");
+    for name in ["d", "e"] {
+        set_members(&mut net, name, &[("a", Up), ("d", Up), ("e", Up)]);
+        net[name].set_transport_reliable(true);
+    }
+    begin_sync(&mut net, "a", "d");
+    net.connect("d", "e");
+    net.run_millis(MINUTE);
+    let (events, since) = (net["d"].context().clone(), net.now);
+    assert!(!events.is_empty() && *net["e"].context() == events);
+    net["d"].set_leaving(true);
+    net.run_millis(MINUTE);
+    assert!(!net["d"].is_loading_from_a_member(&events, since));
+
+    net.release("a", "d");
+    while *net["d"].context() == events {
+        net.deliver_one().expect("a has more data");
+    }
+    assert!(net["d"].is_loading_from_a_member(&events, since));
+    let now = net.now;
+    assert!(
+        !net["d"].is_loading_from_a_member(&events, now),
+        "a may have crashed"
+    );
+
+    net["a"].set_leaving(true);
+    let announcement = net.poll("a", "d").expect("a announces that it leaves");
+    net.deliver("a", "d", &announcement);
+    assert!(!net["d"].is_loading_from_a_member(&events, since));
+}
+
+#[test]
 fn empty_node_waits_for_its_lost_source_until_that_is_removed() {
     let mut net = Net::of(&["a", "b"]);
     fill(&mut net, "a");

@@ -123,8 +123,12 @@ impl Driver {
     /// Runs until a member that stays has all the events that this node has now.
     pub(super) async fn wait_for_member(&mut self) {
         let events = self.store.replica.write(|it| it.context().clone()).await;
-        self.poll_peers_until(|replica, _, _| replica.is_left_with_a_member(&events))
-            .await;
+        let since = self.store.now();
+        self.poll_peers_until(|replica, _, _| {
+            replica.is_left_with_a_member(&events)
+                || replica.is_loading_from_a_member(&events, since)
+        })
+        .await;
     }
 
     /// Runs until voters that stay have all the events for which this node has counted in a majority,
