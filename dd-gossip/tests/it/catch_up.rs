@@ -72,11 +72,22 @@ fn new_nodes_are_not_ready_while_their_source_is_slow() {
 
 #[test]
 fn an_empty_node_on_a_slow_link_loads_from_one_member() {
-    let mut net = Net::of(&["a", "b", "d"]);
+    let mut net = Net::of(&["a", "b", "d", "e"]);
     fill(&mut net, "a");
     net.connect("a", "b");
+    for name in ["d", "e"] {
+        set_members(
+            &mut net,
+            name,
+            &[("a", Up), ("b", Up), ("d", Up), ("e", Up)],
+        );
+    }
+    // Its first sync only brings the early write of another new node.
+    net.write::<LwwRegister<u64>>("e", "early", |value| value.set(&1));
+    net.connect("d", "e");
     net.run_millis(1000);
-    set_members(&mut net, "d", &[("a", Up), ("b", Up), ("d", Up)]);
+    assert_eq!(net["d"].status().keys, 1);
+
     net.connect("a", "d");
     while !net["a"].memory_readings().is_sending {
         net.deliver_one().expect("d sends a request");
@@ -101,7 +112,7 @@ fn an_empty_node_on_a_slow_link_loads_from_one_member() {
 
     // It still gives up a source that stays silent.
     net.run_millis(7000);
-    assert_eq!(net["d"].status().keys, 1501);
+    assert_eq!(net["d"].status().keys, 1502);
 }
 
 #[test]
