@@ -143,6 +143,15 @@ fn a_loading_node_only_relies_on_a_member_that_stays_and_has_more() {
         "a may have crashed"
     );
 
+    net["d"].set_transport_reliable(false);
+    assert!(!net["d"].is_loading_from_a_member(&events, since));
+    net["d"].set_transport_reliable(true);
+
+    // The source lacks an event of another node.
+    net.write::<LwwRegister<u64>>("e", "early", |value| value.set(&1));
+    let more = net["e"].context().clone();
+    assert!(!net["d"].is_loading_from_a_member(&more, since));
+
     net["a"].set_leaving(true);
     let announcement = net.poll("a", "d").expect("a announces that it leaves");
     net.deliver("a", "d", &announcement);
