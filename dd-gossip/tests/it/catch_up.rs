@@ -158,6 +158,45 @@ fn a_loading_node_only_relies_on_a_member_that_stays_and_has_more() {
     assert!(!net["d"].is_loading_from_a_member(&events, since));
 }
 
+/// Lets `d` load part of the data of `a` and announce that it leaves. Returns whether it may then
+/// rely on `a`, after `frames` further frames.
+fn relies_on_source(prepare: fn(&mut Net), frames: usize) -> bool {
+    let mut net = Net::of(&["a", "d"]);
+    fill(&mut net, "a");
+    set_members(&mut net, "d", &[("a", Up), ("d", Up)]);
+    net["d"].set_transport_reliable(true);
+    prepare(&mut net);
+    begin_sync(&mut net, "a", "d");
+    net["d"].set_leaving(true);
+    let (events, since) = (net["d"].context().clone(), net.now);
+    let _query = net["d"].begin_refresh().expect("no other query is open");
+    net.run_millis(10);
+    net.release("a", "d");
+    for _ in 0..frames {
+        net.deliver_one();
+    }
+    net["d"].is_loading_from_a_member(&events, since)
+}
+
+#[test]
+fn a_node_that_has_loaded_or_written_needs_a_response_to_leave() {
+    assert!(relies_on_source(|_| {}, 20));
+    assert!(!relies_on_source(|_| {}, 1000), "it has loaded");
+    let write = |net: &mut Net| {
+        net.write::<LwwRegister<u64>>("d", "early", |value| value.set(&1));
+    };
+    assert!(!relies_on_source(write, 20));
+}
+
+#[test]
+fn a_loading_node_does_not_rely_on_a_disk_that_lacks_its_events() {
+    let add_empty_disk = |net: &mut Net| {
+        let (now, kept) = (net.now, open(&FaultyDisk::new()).log.kept());
+        net["a"].handle_kept(now, &kept);
+    };
+    assert!(!relies_on_source(add_empty_disk, 20));
+}
+
 #[test]
 fn empty_node_waits_for_its_lost_source_until_that_is_removed() {
     let mut net = Net::of(&["a", "b"]);
