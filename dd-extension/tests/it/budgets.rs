@@ -248,3 +248,11 @@ async fn rate_limit_refills_in_the_next_window() {
     tokio::time::sleep(wait).await;
     assert_eq!(soon(calls[0].spend("ann", 1)).await, Ok(()));
 }
+
+/// The driver has not run yet, because this runtime has one thread.
+#[tokio::test(start_paused = true)]
+async fn rate_limit_is_full_as_soon_as_the_store_has_started() {
+    let node = Node::alone().await;
+    let calls = node.store.budgets(&CALLS).unwrap();
+    assert_eq!(calls.left("ann"), Ok(Some(100)));
+}
