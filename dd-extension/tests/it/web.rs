@@ -327,6 +327,24 @@ async fn a_node_that_starts_without_its_peers_counts_locally() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_restarts_without_its_peers_continues_from_the_saved_count() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = TestCluster::realistic(StoreConfig::default()).data(directory.path());
+    let mut cluster = cluster.start().await;
+    let app = |store| {
+        let layer = limit(&store, 2, "calls/").count_locally_after(SECOND / 4);
+        Router::new().route("/", get(async || ())).layer(layer)
+    };
+    assert_eq!(quota(&get_root(&app(cluster.store("c"))).await), "200 1/2");
+    cluster.isolate("c");
+    cluster.restart("c").await;
+    let app = app(cluster.store("c"));
+    for expected in ["200 0/2", "429 0/2"] {
+        assert_eq!(quota(&get_root(&app).await), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_counts_a_bounded_number_of_clients() {
     const MAX_CLIENTS: u32 = 100_000;
     let mut cluster = TestCluster::start(StoreConfig::default()).await;

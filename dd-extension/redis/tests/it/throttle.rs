@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use dd_extension::Budgets;
+use dd_extension::redis::RedisServer;
+use dd_extension::{Budgets, StoreConfig};
+use dd_testkit::TestCluster;
 
 use crate::client::Client;
-use crate::served::Served;
+use crate::served::{Served, patient};
 
 /// A limit of five units, in a window that lasts for years.
 const LIMIT: &str = "4 5 1000000000";
@@ -214,5 +216,38 @@ async fn quantity_that_does_not_fit_leaves_the_rest_for_other_calls() {
     }
     for _ in 0..50 {
         assert!(without_times(&large.reply()).starts_with('1'));
+    }
+}
+
+mod slow {
+    use super::*;
+
+    /// Such a node first waits 10 s for its peers, and then does not know the cluster clock.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn node_that_starts_without_its_peers_reports_the_saved_count() {
+        const CALLS: Budgets =
+            Budgets::every(Duration::from_secs(1_000_000_000), 5, "a").forgiving();
+        let directory = tempfile::tempdir().unwrap();
+        let cluster = TestCluster::realistic(StoreConfig::default()).data(directory.path());
+        let mut cluster = cluster.start().await;
+        let calls = cluster.store("c").budgets(&CALLS).unwrap();
+        calls.spend("nn", 3).await.unwrap();
+        cluster.stop("c").await;
+        cluster.isolate("c");
+        cluster.restart("c").await;
+        let store = cluster.store("c");
+        store.ready().await.unwrap();
+        let server = RedisServer::serve(store, "127.0.0.1:0".parse().unwrap(), patient());
+        let server = server.await.unwrap();
+        let mut client = Client::connect(server.local_addr());
+        for (call, reply) in [
+            (format!("ann {LIMIT} 0"), "0 5 2 -1"),
+            (format!("ann {LIMIT} 6"), "1 5 2 -1"),
+            (format!("bob {LIMIT} 0"), "0 5 5 -1"),
+        ] {
+            assert_eq!(ask(&mut client, &format!("CL.THROTTLE {call}")), reply);
+        }
+        let refusal = client.ask(&format!("CL.THROTTLE ann {LIMIT}"));
+        assert!(refusal.contains("no majority"), "{refusal}");
     }
 }
