@@ -60,6 +60,27 @@ fn has_problem(node: &Node, kind: ProblemKind) -> bool {
     problems.iter().any(|problem| problem.kind == kind)
 }
 
+/// The driver has not run yet, because this runtime has one thread.
+#[tokio::test(start_paused = true)]
+async fn a_full_cache_is_evictable_as_soon_as_it_has_restarted() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = async |config| {
+        let transport = Box::new(MemoryNetwork::new().transport(id("a")));
+        let cluster = cluster_over(transport, "a", &["a"]).data(folder.path());
+        Node::start(cluster.unwrap(), config).await
+    };
+    let node = start(StoreConfig::default()).await;
+    for n in 0..250 {
+        set(&node, n, 1000, Some(HOUR)).unwrap();
+    }
+    node.dd.stop().await.unwrap();
+    drop(node);
+
+    let node = start(limited(&["cache/"])).await;
+    assert!(!has_problem(&node, ProblemKind::MemoryLow));
+    assert_eq!(set(&node, 0, 1, Some(HOUR)), Ok(()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn deleting_makes_room_within_two_seconds_with_a_member_down() {
     let network = MemoryNetwork::new();
