@@ -226,12 +226,12 @@ mod slow {
     #[tokio::test(flavor = "multi_thread")]
     async fn node_that_starts_without_its_peers_reports_the_saved_count() {
         const CALLS: Budgets =
-            Budgets::every(Duration::from_secs(1_000_000_000), 5, "a").forgiving();
+            Budgets::every(Duration::from_secs(1_000_000_000), 5, "calls/").forgiving();
         let directory = tempfile::tempdir().unwrap();
         let cluster = TestCluster::realistic(StoreConfig::default()).data(directory.path());
         let mut cluster = cluster.start().await;
         let calls = cluster.store("c").budgets(&CALLS).unwrap();
-        calls.spend("nn", 3).await.unwrap();
+        calls.spend("ann", 3).await.unwrap();
         cluster.stop("c").await;
         cluster.isolate("c");
         cluster.restart("c").await;
@@ -241,13 +241,13 @@ mod slow {
         let server = server.await.unwrap();
         let mut client = Client::connect(server.local_addr());
         for (call, reply) in [
-            (format!("ann {LIMIT} 0"), "0 5 2 -1"),
-            (format!("ann {LIMIT} 6"), "1 5 2 -1"),
-            (format!("bob {LIMIT} 0"), "0 5 5 -1"),
+            (format!("calls/ann {LIMIT} 0"), "0 5 2 -1"),
+            (format!("calls/ann {LIMIT} 6"), "1 5 2 -1"),
+            (format!("calls/bob {LIMIT} 0"), "0 5 5 -1"),
         ] {
             assert_eq!(ask(&mut client, &format!("CL.THROTTLE {call}")), reply);
         }
-        let refusal = client.ask(&format!("CL.THROTTLE ann {LIMIT}"));
+        let refusal = client.ask(&format!("CL.THROTTLE calls/ann {LIMIT}"));
         assert!(refusal.contains("no majority"), "{refusal}");
     }
 }
