@@ -1,6 +1,6 @@
 # An image of `dd-node`: docs/deploying.md says how to build and run it.
 # Building it requires BuildKit (`docker buildx`), for the cache mounts and Dockerfile.dockerignore.
-FROM rust:1.95-alpine AS build
+FROM rust:1.100-alpine AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \

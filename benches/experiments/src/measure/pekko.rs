@@ -28,7 +28,7 @@ const SPAN: u32 = 2;
 /// Time for Pekko, which gossips every two seconds, to send its last changes.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// The minimum Java version, which the Java benchmark is compiled for.
-const JAVA: u32 = 17;
+const JAVA: u32 = 25;
 const COLUMNS: [Column; 5] = [
     text("", 55),
     text("unit", 4),
@@ -269,7 +269,7 @@ fn check(ask: impl Fn(&str, &str) -> Option<String>) -> Result<()> {
         (
             java.is_some_and(|version| version >= JAVA),
             format!("java {JAVA} or later"),
-            "openjdk-17-jdk",
+            "openjdk-25-jdk",
         ),
         (ask("mvn", "--version").is_some(), "mvn".to_owned(), "maven"),
         (
@@ -291,7 +291,7 @@ fn check(ask: impl Fn(&str, &str) -> Option<String>) -> Result<()> {
     Ok(())
 }
 
-/// Parses the major Java version, such as 17 from `openjdk version "17.0.15" 2025-04-15`.
+/// Parses the major Java version, such as 25 from `openjdk version "25.0.3" 2026-04-21`.
 fn java_version(output_text: &str) -> Option<u32> {
     let (_, version) = output_text.split_once("version \"")?;
     let digits = version.split(|sign: char| !sign.is_ascii_digit()).next()?;
@@ -319,20 +319,20 @@ mod tests {
             });
             checked.map_err(|error| error.to_string())
         };
-        let new = "Picked up _JAVA_OPTIONS: -Xmx1g\nopenjdk version \"17.0.15\" 2025-04-15";
+        let new = "Picked up _JAVA_OPTIONS: -Xmx1g\nopenjdk version \"25.0.3\" 2026-04-21";
         with(new, &["mvn", "ss"]).unwrap();
         with("openjdk version \"25\" 2025-09-16", &["mvn", "ss"]).unwrap();
         for old in [
             "",
             "java version \"1.8.0_452\"",
-            "openjdk version \"11.0.2\"",
+            "openjdk version \"21.0.2\"",
         ] {
             let error = with(old, &["mvn", "ss"]).unwrap_err();
-            assert!(error.contains("java 17"), "{error}");
+            assert!(error.contains("java 25"), "{error}");
             assert!(!error.contains("mvn") && !error.contains("ss,"), "{error}");
         }
         let error = with(new, &[]).unwrap_err();
-        assert!(!error.contains("java 17"), "{error}");
+        assert!(!error.contains("java 25"), "{error}");
         assert!(error.contains("install maven iproute2"), "{error}");
     }
 }

@@ -21,7 +21,7 @@ printf '#!/bin/sh\ninstall -D /dd-node target/release/dd-node\n' | install /dev/
 image() { tar -C base -c . "${@:2}" | docker import --change 'ENV PATH=/usr/local/bin:/bin:/' --change 'CMD ["sleep", "86400"]' - $1; }
 eventually 'docker info'
 image alpine:3
-image rust:1.95-alpine -C /opt dd-node
+image rust:1.100-alpine -C /opt dd-node
 "#;
 
 /// `resolve NAME` prints the addresses that a name has for other services.
