@@ -3,7 +3,6 @@
 //!
 //! Invoked by `cargo xtask experiment chitchat`, and prints one row of its results.
 
-use std::convert::Infallible;
 use std::fs::{DirEntry, read_dir, read_to_string};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -103,7 +102,7 @@ async fn measure(
     };
     let (busy_udp, busy_cpu, busy_time) = tokio::select! {
         measured = busy => measured?,
-        never = nodes.write_own_keys() => match never {},
+        never = nodes.write_own_keys() => never,
     };
     // The frame columns are null, because chitchat has no framing layer apart from UDP datagrams.
     Ok(json!([
@@ -200,7 +199,7 @@ impl Nodes {
     }
 
     /// Makes each node overwrite its own key with 100 hex digits once a second.
-    async fn write_own_keys(&self) -> Infallible {
+    async fn write_own_keys(&self) -> ! {
         let (count, mut at) = (self.handles.len(), 0);
         let mut turns = interval(Duration::from_secs(1) / count as u32);
         loop {

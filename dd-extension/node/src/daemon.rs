@@ -92,8 +92,8 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
             print_line("ok bye".to_owned()).await;
             return Ok(());
         }
-        never = startup::report_join(wait_reason) => match never {},
-        never = ports.reject_connections() => match never {},
+        never = startup::report_join(wait_reason) => never,
+        never = ports.reject_connections() => never,
     };
     let leave_on_stop = args.leave_on_stop;
     let running = match start(args, files, &cluster, ports, enrolment, credentials).await {
@@ -200,7 +200,7 @@ async fn run_commands(
             Ok::<_, Failure>(())
         } => served,
         () = running.exit_requested() => Ok(()),
-        never = running.renew_on_sighup(&hangups) => match never {},
+        never = running.renew_on_sighup(&hangups) => never,
     };
     served.and(failed_lines.into_result())
 }
@@ -229,7 +229,7 @@ async fn start(
     let store = tokio::select! {
         biased;
         store = DD.start(cluster, config) => store?,
-        never = ports.reject_connections() => match never {},
+        never = ports.reject_connections() => never,
     };
     let address = cluster.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());

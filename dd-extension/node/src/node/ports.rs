@@ -3,7 +3,6 @@
 //! This happens before the node joins, so that a failed start neither leaves a member behind nor
 //! consumes a token.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
@@ -73,7 +72,7 @@ impl Ports {
 
     /// Turns clients away until the store is available. Otherwise they would hang instead of trying
     /// another node. HTTP requests get a 503. The Redis ports don't listen yet.
-    pub(crate) async fn reject_connections(&self) -> Infallible {
+    pub(crate) async fn reject_connections(&self) -> ! {
         let changes = self.changes.as_ref().map(|(listener, _)| listener);
         let http = [self.status.as_ref(), self.metrics.as_ref(), changes];
         poll_fn(|cx| {

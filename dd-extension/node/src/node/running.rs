@@ -1,7 +1,6 @@
 //! State and operations of a running node, shared by standard input commands and the control
 //! socket.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
@@ -220,7 +219,7 @@ impl Running {
 
     /// Reloads on every SIGHUP, like `renew`. An enrolled node does not enrol again, because its
     /// token may be single-use.
-    pub(crate) async fn renew_on_sighup(&self, hangups: &Notify) -> Infallible {
+    pub(crate) async fn renew_on_sighup(&self, hangups: &Notify) -> ! {
         loop {
             hangups.notified().await;
             let renewed = match self.identity.enrols() {

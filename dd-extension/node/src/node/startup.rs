@@ -5,7 +5,6 @@
 //! peers refuse has not started, so that a rolling restart stops there. For the same reason, a node
 //! that serves clients first waits up to 10 s for its vote.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ const VOTE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const WAITING: &str = "Waiting for other nodes: see `dd-node status`";
 
 /// Runs while the node looks for its cluster. `wait_reason` changes whenever an attempt has failed.
-pub(crate) async fn report_join(mut wait_reason: watch::Receiver<String>) -> Infallible {
+pub(crate) async fn report_join(mut wait_reason: watch::Receiver<String>) -> ! {
     if wait_reason.changed().await.is_ok() {
         sleep(JOIN_GRACE).await;
         report_started(WAITING);

@@ -5,7 +5,6 @@
 //! still being served, and on a secure link whether the primary passes its fences. A primary that
 //! has never echoed runs an older version, and is not timed out.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -83,7 +82,7 @@ impl Link {
 
 impl Primary {
     /// Keeps a link to the primary while that is another node, and reports its outages.
-    pub(crate) async fn run_link(&self) -> Infallible {
+    pub(crate) async fn run_link(&self) -> ! {
         let mut routes = self.candidate.route.subscribe();
         loop {
             let route = routes.borrow_and_update().clone();
@@ -102,12 +101,12 @@ impl Primary {
             tokio::select! {
                 biased;
                 _ = routes.changed() => {}
-                never = link => match never {},
+                never = link => never,
             }
         }
     }
 
-    async fn keep_dialing(&self, remote: &Remote) -> Infallible {
+    async fn keep_dialing(&self, remote: &Remote) -> ! {
         let term = TermId::of(&remote.term);
         loop {
             match self.connect(remote, Purpose::Link).await {
@@ -139,7 +138,7 @@ impl Primary {
     }
 
     /// Beats without waiting for the echoes, so that a long round trip does not age the beats.
-    async fn send_beats(&self, mut primary: impl AsyncWrite + Unpin) -> io::Result<Infallible> {
+    async fn send_beats(&self, mut primary: impl AsyncWrite + Unpin) -> io::Result<!> {
         loop {
             let beat = if self.link.is_stopping.load(Ordering::SeqCst) {
                 STOPPING
@@ -164,7 +163,7 @@ impl Primary {
         &self,
         mut primary: impl AsyncRead + Unpin,
         term: TermId,
-    ) -> io::Result<Infallible> {
+    ) -> io::Result<!> {
         // After an outage, a new connection works sooner than TCP retransmits on the old one.
         let patience = DIAL_TIMEOUT.max(2 * self.candidate.config.probe);
         loop {
@@ -190,7 +189,7 @@ impl Primary {
     }
 
     /// Declares the link broken whenever the echoes stop, which closes the forwarded connections.
-    async fn watch_echoes(&self, remote: &Remote) -> Infallible {
+    async fn watch_echoes(&self, remote: &Remote) -> ! {
         let (term, limit) = (
             TermId::of(&remote.term),
             self.candidate.config.detection_time(),
@@ -206,12 +205,12 @@ impl Primary {
                     let error = io::Error::other(format!("no answer for {limit:?}"));
                     self.candidate.report(Some(remote.unreachable(&error)));
                 }
-                pending::<Infallible>().await
+                pending::<!>().await
             };
             tokio::select! {
                 biased;
                 _ = echoes.changed() => {}
-                never = time_out => match never {},
+                never = time_out => never,
             }
         }
     }

@@ -4,7 +4,6 @@
 //! rule. A *probe* is a connection like a client's that sends no command. Its result only changes
 //! this node's status, so the link and the forwarded clients stay.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use dd_store::PrimaryOutage;
@@ -29,7 +28,7 @@ pub(crate) struct Probes {
 impl Primary {
     /// After each failed dial, probes `remote` until it accepts a connection. The link reports the
     /// result with its next echo.
-    pub(super) async fn keep_probing(&self, remote: &Remote) -> Infallible {
+    pub(super) async fn keep_probing(&self, remote: &Remote) -> ! {
         let mut failure = None;
         loop {
             if failure.is_none() {

@@ -7,7 +7,6 @@
 //! reading are therefore disconnected as soon as their buffers would cost it keys.
 
 use std::cmp::Reverse;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,10 +34,10 @@ pub(crate) const MAX_STALLED_PERCENT: u64 = 10;
 
 impl Shared {
     /// Keeps the cached indexes within their limit, and evicts clients whenever memory is critical.
-    pub(crate) async fn shed_clients(&self) -> Infallible {
+    pub(crate) async fn shed_clients(&self) -> ! {
         let store = &self.raw;
         let Some(limit) = store.data_limit() else {
-            return std::future::pending().await;
+            std::future::pending::<!>().await
         };
         let warnings = LogThrottle::default();
         loop {

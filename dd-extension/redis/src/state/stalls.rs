@@ -5,7 +5,6 @@
 //! discard the input of closed connections, and after a stall or the loss of the majority we
 //! disconnect all blocked clients. Those that are still alive reconnect.
 
-use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
@@ -36,7 +35,7 @@ impl Shared {
     }
 
     /// Runs the heartbeat, and disconnects blocked clients when the majority becomes unreachable.
-    pub(crate) async fn watch_for_outages(&self) -> Infallible {
+    pub(crate) async fn watch_for_outages(&self) -> ! {
         let store = &self.raw;
         let mut had_majority = false;
         loop {
