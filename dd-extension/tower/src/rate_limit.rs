@@ -99,7 +99,7 @@ impl RateLimitLayer {
     /// if it has timed out, and is otherwise left to [`WithoutMajority`].
     #[must_use]
     pub fn count_locally_after(mut self, wait: Duration) -> Self {
-        self.wait = Some(wait).filter(|_| holds!("rate-limit-falls-back-to-the-node"));
+        self.wait = holds!("rate-limit-falls-back-to-the-node").then_some(wait);
         self
     }
 

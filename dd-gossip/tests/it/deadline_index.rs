@@ -29,7 +29,7 @@ fn change(tx: &mut Transaction<'_>, wall: u64, rng: &mut Rng) {
             let elements = [1, 80][rng.below(2)];
             let mut set = tx.edit::<OrSet<u64>>(key);
             (0..elements).for_each(|element| _ = set.insert(&element));
-            tx.begin_life(key, Some(deadline).filter(|_| rng.below(4) > 0));
+            tx.begin_life(key, (rng.below(4) > 0).then_some(deadline));
         }
         4 | 5 => _ = tx.expire_at(key, Some(deadline)),
         6 => _ = tx.expire_at(key, None),

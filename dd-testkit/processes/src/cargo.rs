@@ -109,7 +109,7 @@ pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
     let built = built.with_context(|| format!("building {program}"))?;
     let path = built.iter().rev().find_map(|artifact| {
         let is_it = artifact["target"]["name"] == program && artifact["profile"]["test"] == false;
-        Some(PathBuf::from(artifact["executable"].as_str()?)).filter(|_| is_it)
+        is_it.then_some(PathBuf::from(artifact["executable"].as_str()?))
     });
     path.with_context(|| format!("cargo did not report the path of {program}"))
 }

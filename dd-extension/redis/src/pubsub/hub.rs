@@ -105,7 +105,7 @@ impl PubSub {
         let next = |last: u64| Some(min.max(last + 1));
         let last = self
             .last_message
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         min.max(last.unwrap_or_default() + 1)
     }
 

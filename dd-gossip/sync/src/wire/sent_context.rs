@@ -40,7 +40,7 @@ impl SentContext {
     pub fn abridged(context: &Context) -> Self {
         Self {
             context: context.unsealed(),
-            omitted_seals: Some(context.seals().sum()).filter(|_| !context.seals().is_empty()),
+            omitted_seals: (!context.seals().is_empty()).then(|| context.seals().sum()),
         }
     }
 

@@ -40,8 +40,8 @@ impl Workload for Restore {
             let groups = client.call(&format!("XINFO GROUPS {key}")).await?;
             let group = groups.array().first().map_or(&[][..], Value::array);
             let field = |name: &str| {
-                let mut pairs = group.chunks_exact(2);
-                pairs.find_map(|pair| (pair[0].text() == name).then(|| pair[1].integer()))
+                let mut pairs = group.as_chunks().0.iter();
+                pairs.find_map(|[field, value]| (field.text() == name).then(|| value.integer()))
             };
             let is_whole = field("pending") == Some(1) && field("lag") == Some(1);
             client.expect(is_whole, "lost the group's progress", (&key, group));

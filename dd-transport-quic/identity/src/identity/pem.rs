@@ -50,7 +50,7 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
 /// Decodes UTF-8 or UTF-16, and strips any byte-order mark and surrounding whitespace.
 fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |of: fn([u8; 2]) -> u16| {
-        let pairs = bytes.chunks_exact(2).map(|pair| of([pair[0], pair[1]]));
+        let pairs = bytes.as_chunks().0.iter().copied().map(of);
         String::from_utf16(&pairs.collect::<Vec<_>>()).ok()
     };
     // The content is ASCII, so zero bytes identify UTF-16 even without a byte-order mark.

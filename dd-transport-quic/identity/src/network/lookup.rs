@@ -21,7 +21,7 @@ struct Slot;
 impl Slot {
     fn take() -> io::Result<Self> {
         let more = |running| (running < MAX_LOOKUPS).then_some(running + 1);
-        let taken = RUNNING.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+        let taken = RUNNING.try_update(Ordering::Relaxed, Ordering::Relaxed, more);
         let busy = || io::Error::other("earlier DNS lookups are still pending");
         taken.map(|_| Self).map_err(|_| busy())
     }

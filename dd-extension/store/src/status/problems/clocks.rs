@@ -50,7 +50,7 @@ impl Diagnosis<'_> {
         let peers = self.status.replica.peers.iter();
         let skews = peers.filter_map(|peer| {
             let member = self.status.member(&peer.node)?;
-            Some((peer.skew?, &peer.node)).filter(|_| member.state.is_member())
+            member.state.is_member().then_some((peer.skew?, &peer.node))
         });
         let mut skews: Vec<(i64, &NodeId)> = skews.chain([(0, self.local())]).collect();
         skews.sort();
