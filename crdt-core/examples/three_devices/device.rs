@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -41,10 +41,8 @@ impl Device {
         // Two replicas would overwrite each other's edits. The lock has a file of its own, because
         // it would not survive a replacement.
         let lock = File::create(path.with_added_extension("lock"))?;
-        match try_lock(&lock) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                Err(format!("{} is already open", path.display()))?
-            }
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => Err(format!("{} is already open", path.display()))?,
             locked => locked?,
         }
         let mut device = Self {
@@ -206,18 +204,6 @@ fn random_id() -> Result<ReplicaId> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)?;
     Ok(ReplicaId::from_bytes(bytes))
-}
-
-/// Takes the same lock as `File::try_lock`, which always fails on Android before Rust 1.98.
-#[cfg(any(target_os = "android", target_os = "linux"))]
-fn try_lock(file: &File) -> io::Result<()> {
-    let exclusive = rustix::fs::FlockOperation::NonBlockingLockExclusive;
-    Ok(rustix::fs::flock(file, exclusive)?)
-}
-
-#[cfg(not(any(target_os = "android", target_os = "linux")))]
-fn try_lock(file: &File) -> io::Result<()> {
-    Ok(file.try_lock()?)
 }
 
 fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -17,7 +17,6 @@ use crate::file_system::{
 use crate::files::DataDirFiles;
 
 mod copy_marker;
-mod file_lock;
 mod incomplete;
 mod notes;
 
@@ -83,7 +82,7 @@ impl DataDir {
 
     /// Releases the lock, as the end of the process would. Nothing may be written afterwards.
     pub fn unlock(&self) -> io::Result<()> {
-        file_lock::unlock(&self.lock.lock())
+        self.lock.lock().unlock()
     }
 
     /// Recreates the directory, lock file and members file if another program deleted them. Without
@@ -221,7 +220,7 @@ fn lock(folder: &Path) -> Result<File, FolderError> {
     let path = folder.join(LOCK_FILE);
     let lock = open_private(&path, OpenOptions::new().write(true));
     let lock = lock.map_err(|source| explain(&path, source))?;
-    check_lock(folder, file_lock::try_lock(&lock))?;
+    check_lock(folder, lock.try_lock())?;
     Ok(lock)
 }
 
