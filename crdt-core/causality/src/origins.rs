@@ -9,7 +9,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Deref;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::id::ReplicaId;
 use crate::seqs::Seqs;
@@ -19,7 +19,7 @@ const SHARING_THRESHOLD: usize = 8;
 
 /// A list with one item per origin. Every push and every tombstone creates contexts, so inline
 /// storage keeps the context of a small cluster to a single allocation.
-type List<T> = SmallVec<[T; 3]>;
+type List<T> = SmallVec<T, 3>;
 
 /// A sorted map from each origin to the sequence numbers seen from it.
 ///
@@ -70,7 +70,7 @@ impl Clone for Ids {
             Self::Owned(ids) if ids.len() > SHARING_THRESHOLD => {
                 Self::Shared(Arc::new(ids.clone()))
             }
-            Self::Owned(ids) => Self::Owned(List::from_slice(ids)),
+            Self::Owned(ids) => Self::Owned(List::from(&ids[..])),
             Self::Shared(ids) => Self::Shared(Arc::clone(ids)),
         }
     }
@@ -203,7 +203,7 @@ impl Origins {
     pub(super) fn insert(&mut self, origin: ReplicaId, seqs: Seqs) {
         let found = self.find(origin);
         let Some(lists) = &mut self.0 else {
-            let (ids, seqs) = (Ids::Owned(smallvec![origin]), smallvec![seqs]);
+            let (ids, seqs) = (Ids::Owned(List::from([origin])), List::from([seqs]));
             self.0 = Some(Arc::new(Lists { ids, seqs }));
             return;
         };

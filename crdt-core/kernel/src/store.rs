@@ -356,7 +356,7 @@ impl DotStore {
                 .map(|(path, tombstone)| (tombstone.dot, path));
             recent.record(&self.context, |seen| seen, adds.chain(tombstones));
         }
-        let mut written = SmallVec::<[Dot; 4]>::new();
+        let mut written = SmallVec::<Dot, 4>::new();
         let mut applied = Context::new();
         for (at, (path, tombstone, entry)) in unit.tombstones_with_entries().enumerate() {
             if let Some(crowd) = crowd_at(&unit.tombstones, at) {

@@ -115,7 +115,7 @@ impl<'a> UnitBuilder<'a> {
         }
         let Some(node) = node else { return false };
         // Both lists end up in dot order.
-        let (mut at_path, mut adds) = (SmallVec::<[Tombstone; 2]>::new(), Vec::new());
+        let (mut at_path, mut adds) = (SmallVec::<Tombstone, 2>::new(), Vec::new());
         let mut is_missing = false;
         for event in Events(node.events) {
             let dot = event.dot(node.tables);

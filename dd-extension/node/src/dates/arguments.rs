@@ -27,7 +27,7 @@ pub(crate) fn in_both_zones(time: SystemTime) -> String {
     let Ok(time) = Timestamp::try_from(time) else {
         return "never".to_owned();
     };
-    let local = time.to_zoned(TimeZone::system());
+    let local = time.to_zoned_datetime(TimeZone::system());
     let local = local.strftime("%a, %d %b %Y %H:%M:%S %Z");
     format!("{}, local time {local}", time.strftime(DATE_FORMAT))
 }
@@ -41,10 +41,11 @@ fn parse_at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
     }
     let (text, zone) = split_utc_suffix(text);
     let time = match (parse_other_formats(text, now), text.split_once(['T', ' '])) {
-        (Some(time), _) => time.into(),
-        (_, Some((date, time))) => parse_on_date(date, &format!("{time}{zone}"))?.into(),
+        (Some(time), _) => time,
+        (_, Some((date, time))) => parse_on_date(date, &format!("{time}{zone}"))?,
         (_, None) => return most_recent(&format!("{text}{zone}"), now),
     };
+    let time = SystemTime::try_from(time).map_err(|_| EXPECTED_FORMAT)?;
     match time <= now {
         true => Ok(time),
         false => Err("that time is in the future; times are UTC unless they have an offset, as in 14:03+02:00".to_owned()),
@@ -91,12 +92,12 @@ fn parse_on_date(date: &str, time: &str) -> Result<Timestamp, String> {
 
 /// Returns the most recent occurrence of the time of day `time`. Fails unless it was less than
 /// `MAX_AGE_MS` ago.
-fn most_recent(time: &str, now: SystemTime) -> Result<SystemTime, String> {
-    let now = Timestamp::try_from(now).map_err(|error| error.to_string())?;
+fn most_recent(time: &str, system_now: SystemTime) -> Result<SystemTime, String> {
+    let now = Timestamp::try_from(system_now).map_err(|error| error.to_string())?;
     let today = now.strftime("%Y-%m-%d").to_string();
     let ago =
         (now.as_millisecond() - parse_on_date(&today, time)?.as_millisecond()).rem_euclid(DAY_MS);
-    let last = SystemTime::from(now) - Duration::from_millis(ago.unsigned_abs());
+    let last = system_now - Duration::from_millis(ago.unsigned_abs());
     if ago < MAX_AGE_MS {
         return Ok(last);
     }

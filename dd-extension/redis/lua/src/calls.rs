@@ -45,7 +45,7 @@ impl<'c> Calls<'c> {
         self.reply.clear();
         self.reply.protocol = protocol;
         self.bytes.clear();
-        let mut ends = SmallVec::<[usize; 8]>::new();
+        let mut ends = SmallVec::<usize, 8>::new();
         for at in 1..=count {
             match argv.raw_get(at)? {
                 Value::String(text) => {

@@ -39,7 +39,7 @@ struct Limits {
 pub struct Malformed(&'static str);
 
 /// A command's name followed by its arguments.
-pub type Argv<'a> = SmallVec<[&'a [u8]; 8]>;
+pub type Argv<'a> = SmallVec<&'a [u8], 8>;
 
 /// A connection's input buffer and parser state.
 #[derive(Debug, Default)]
