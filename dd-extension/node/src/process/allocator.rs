@@ -4,31 +4,21 @@
 //! heap. However, mimalloc only returns memory during later allocations. A node that has just freed
 //! a lot would still seem close to its memory ceiling, reject the requests that would allocate, and
 //! so never recover.
-//!
-//! This is the only `unsafe` code in the project: the `mimalloc` crate has no wrappers for the two
-//! functions that we need.
 
 use std::cell::Cell;
-use std::ffi::{c_int, c_long};
+use std::env;
+use std::ffi::c_long;
 use std::time::{Duration, Instant};
 
 use mimalloc::MiMalloc;
+use mimalloc::sys::{mi_option_arena_purge_mult, mi_option_purge_delay};
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-// SAFETY: The signatures match `mimalloc.h`, and `MiMalloc` links the library. Neither function
-// takes a pointer. `mi_collect` only touches free blocks, and can be called on any thread.
-// `mi_option_set_default` is not thread-safe, so it is not declared `safe`.
-#[expect(unsafe_code, reason = "mimalloc has no safe API for these calls")]
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-    fn mi_option_set_default(option: c_int, value: c_long);
-}
-
-/// The value of `mi_option_arena_purge_mult` in `mimalloc.h`: the factor by which the release of
-/// large blocks is delayed.
-const ARENA_PURGE_MULT: c_int = 24;
+/// How long freed memory is kept for reuse, in milliseconds. Returning it at once triples the cost
+/// of a 100 kB write. With mimalloc's default of several seconds, a burst could fill a container.
+const PURGE_DELAY_MS: c_long = 10;
 
 /// Minimum pause after a call to `release`, as a multiple of the time that the call took. Releasing
 /// memory visits every page, so a large node that is short of memory would otherwise do little
@@ -41,17 +31,21 @@ const PERIODIC_PAUSE_FACTOR: u32 = 500;
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 const MAX_PERIOD: Duration = Duration::from_secs(30);
 
-/// Makes the allocator return large blocks as soon as they are freed, unless the environment sets
-/// `MIMALLOC_ARENA_PURGE_MULT`. Call this before starting any thread.
-///
-/// Small blocks keep their delay, because returning them at once triples the cost of a 100 kB
-/// write.
+/// Makes the allocator return freed memory soon, unless the environment sets its own delay. Call
+/// this before starting any thread.
 pub(crate) fn configure() {
-    // SAFETY: The call stores an integer in mimalloc's option table after checking the index. No
-    // other thread reads the table yet.
-    #[expect(unsafe_code, reason = "mimalloc has no safe API for this call")]
-    unsafe {
-        mi_option_set_default(ARENA_PURGE_MULT, 0);
+    // The delay is the product of these two options.
+    for (variable, option, value) in [
+        (
+            "MIMALLOC_PURGE_DELAY",
+            mi_option_purge_delay,
+            PURGE_DELAY_MS,
+        ),
+        ("MIMALLOC_ARENA_PURGE_MULT", mi_option_arena_purge_mult, 1),
+    ] {
+        if env::var_os(variable).is_none() {
+            mimalloc::option_set(option, value);
+        }
     }
 }
 
@@ -82,6 +76,6 @@ pub(crate) async fn release_periodically() {
 /// Releases the free pages of this thread and of threads that have exited. Returns the time taken.
 fn collect() -> Duration {
     let began = Instant::now();
-    mi_collect(true);
+    mimalloc::collect(true);
     began.elapsed()
 }
