@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use crdt_core::Name;
 use dd_cluster::TransportHealth;
 use dd_gossip::{Damage, NodeId, TransportStats};
-use parking_lot::Mutex;
+use parking_lot::{FairMutex, Mutex};
 
 use crate::state::histogram::Histogram;
 use crate::state::mismatches::Mismatches;
@@ -30,8 +30,9 @@ pub(crate) struct Diagnostics {
     pub(crate) rate_limit_fallbacks: AtomicU64,
     /// Number of budget keys that restores and reverts have skipped.
     pub(crate) skipped_budget_keys: AtomicU64,
-    /// Keys that were found with values of several types. Lock this before the replica.
-    pub(crate) conflicts: Mutex<BTreeSet<Name>>,
+    /// Keys that were found with values of several types. Lock this before the replica. The lock
+    /// is fair, because a busy driver takes it again as soon as it has released it.
+    pub(crate) conflicts: FairMutex<BTreeSet<Name>>,
     pub(crate) mismatches: Mismatches,
     /// Peers that had a different state after the same events, and when that was first detected.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
