@@ -8,11 +8,13 @@ use clap::Args;
 use dd_processes::cargo::{has_target, root};
 use dd_processes::skip::skip;
 
-const TARGET: &str = "thumbv7em-none-eabi";
+/// The bare-metal targets, in order of preference. The first also has no 64-bit atomics, but is not
+/// available for every toolchain.
+const TARGETS: [&str; 2] = ["thumbv7em-none-eabi", "x86_64-unknown-none"];
 
 /// Check that `crdt-core` builds without `std`
 ///
-/// Builds it for a bare-metal target, if that target is installed or can be installed. Always
+/// Builds it for a bare-metal target, if one is installed or can be installed. Always
 /// builds a `no_std` library that uses it, which fails if any dependency needs `std`.
 #[derive(Debug, Args)]
 pub(crate) struct NoStd {}
@@ -27,7 +29,7 @@ crate-type = ["staticlib"]
 
 [dependencies]
 crdt-core = { path = "CRDT_CORE" }
-embedded-alloc = "0.6"
+embedded-alloc = "0.7"
 
 [profile.dev]
 panic = "abort"
@@ -62,14 +64,14 @@ pub fn merged(bytes: &[u8]) -> usize {
 impl NoStd {
     pub(crate) fn run(&self) -> Result<()> {
         let root = root();
-        if has_target(TARGET) {
+        if let Some(target) = TARGETS.into_iter().find(|target| has_target(target)) {
             cargo(
                 root,
-                &["build", "--package", "crdt-core", "--target", TARGET],
+                &["build", "--package", "crdt-core", "--target", target],
             )?;
-            println!("crdt-core builds for {TARGET}.");
+            println!("crdt-core builds for {target}.");
         } else {
-            skip("the bare-metal build", &format!("{TARGET} is missing"))?;
+            skip("the bare-metal build", "rustup can install no such target")?;
         }
         let dir = root.join("target/no-std");
         std::fs::create_dir_all(dir.join("src")).context("creating a directory for the check")?;
