@@ -38,7 +38,7 @@ impl Clone for Lists {
     fn clone(&self) -> Self {
         Self {
             ids: self.ids.clone(),
-            // `SmallVec` clones item by item, and checks its capacity each time.
+            // `SmallVec` would round the capacity up to a power of two.
             seqs: match self.seqs.len() > SHARING_THRESHOLD {
                 true => self.seqs.to_vec().into(),
                 false => self.seqs.clone(),

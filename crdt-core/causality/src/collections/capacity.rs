@@ -1,8 +1,7 @@
 //! Releases the spare capacity of vectors.
 //!
 //! These functions move the items to a new allocation, because an allocator may ignore a request to
-//! shrink in place. mimalloc does so whenever at least half of the allocation stays in use, which
-//! is the case after a B+tree node splits.
+//! shrink in place. mimalloc does so if most of the allocation stays in use.
 
 use alloc::vec::Vec;
 

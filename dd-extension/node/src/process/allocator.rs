@@ -10,15 +10,16 @@ use std::env;
 use std::ffi::c_long;
 use std::time::{Duration, Instant};
 
-use mimalloc::MiMalloc;
-use mimalloc::sys::{mi_option_arena_purge_mult, mi_option_purge_delay};
+use mimalloc::{MiMalloc, sys};
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// How long freed memory is kept for reuse, in milliseconds. Returning it at once triples the cost
-/// of a 100 kB write. With mimalloc's default of several seconds, a burst could fill a container.
+/// How long freed memory is at least kept for reuse, in milliseconds. Returning it at once would
+/// slow down large writes, and mimalloc's default of several seconds would let it pile up.
 const PURGE_DELAY_MS: c_long = 10;
+/// The size from which a block is returned as soon as it is freed, in KiB.
+const IMMEDIATE_PURGE_KIB: c_long = 16 * 1024;
 
 /// Minimum pause after a call to `release`, as a multiple of the time that the call took. Releasing
 /// memory visits every page, so a large node that is short of memory would otherwise do little
@@ -31,22 +32,19 @@ const PERIODIC_PAUSE_FACTOR: u32 = 500;
 const MIN_PERIOD: Duration = Duration::from_secs(1);
 const MAX_PERIOD: Duration = Duration::from_secs(30);
 
-/// Makes the allocator return freed memory soon, unless the environment sets its own delay. Call
+/// Makes the allocator return freed memory soon, unless the environment sets these options. Call
 /// this before starting any thread.
 pub(crate) fn configure() {
-    // The delay is the product of these two options.
-    for (variable, option, value) in [
-        (
-            "MIMALLOC_PURGE_DELAY",
-            mi_option_purge_delay,
-            PURGE_DELAY_MS,
-        ),
-        ("MIMALLOC_ARENA_PURGE_MULT", mi_option_arena_purge_mult, 1),
-    ] {
-        if env::var_os(variable).is_none() {
+    let set = |name, option, value| {
+        if env::var_os(format!("MIMALLOC_{name}")).is_none() {
             mimalloc::option_set(option, value);
         }
-    }
+    };
+    set("PURGE_DELAY", sys::mi_option_purge_delay, PURGE_DELAY_MS);
+    // The delay is multiplied by this.
+    set("ARENA_PURGE_MULT", sys::mi_option_arena_purge_mult, 1);
+    let immediate = sys::mi_option_arena_purge_immediate_size;
+    set("ARENA_PURGE_IMMEDIATE_SIZE", immediate, IMMEDIATE_PURGE_KIB);
 }
 
 /// Returns this thread's freed memory to the operating system, unless that was done very recently.
@@ -65,7 +63,7 @@ pub(crate) fn release() {
 
 /// Returns freed memory at intervals, so that an idle node shrinks too. Never completes.
 ///
-/// mimalloc has one heap per thread, so this must run on the thread that runs the store.
+/// Each thread keeps the pages that it allocates from, so this must run on the store's thread.
 pub(crate) async fn release_periodically() {
     loop {
         let pause = collect() * PERIODIC_PAUSE_FACTOR;
@@ -73,7 +71,7 @@ pub(crate) async fn release_periodically() {
     }
 }
 
-/// Releases the free pages of this thread and of threads that have exited. Returns the time taken.
+/// Releases the free pages of this thread, and those that no thread owns. Returns the time taken.
 fn collect() -> Duration {
     let began = Instant::now();
     mimalloc::collect(true);

@@ -2,8 +2,8 @@
 //!
 //! Where they are set to `always`, as on Debian and RHEL, the kernel merges partly used ranges into
 //! 2 MB pages in the background. That makes the gaps which the allocator has returned resident
-//! again, so even an idle node can grow to its memory ceiling. mimalloc's `no_thp` feature only
-//! stops the allocator from asking for huge pages.
+//! again, so even an idle node can grow to its memory ceiling. mimalloc's `no_thp` feature makes the
+//! same call, but does not report a failure.
 
 use std::io;
 

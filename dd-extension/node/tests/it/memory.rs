@@ -63,7 +63,7 @@ mod slow {
         let (node, mut client) = start("100MB");
         assert_eq!(info(&mut client, "maxmemory_rss"), 200 * MB);
         let empty = info(&mut client, "used_memory_rss");
-        // Every hundredth value is kept, which stops the allocator from freeing whole segments.
+        // Every hundredth value is kept, which stops the allocator from freeing large ranges.
         let value = vec![b'x'; 100_000];
         for n in 0..500 {
             let key = format!("k{n}");
