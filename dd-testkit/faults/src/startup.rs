@@ -6,6 +6,7 @@ use dd_store::types::Context;
 
 use crate::checks::Excuse;
 use crate::process::Process;
+use crate::settings::Deployment;
 use crate::world::World;
 
 /// Time in which a node that has its data becomes ready next to a majority.
@@ -93,7 +94,8 @@ impl World {
     }
 
     /// Returns an excuse if `node` only reaches nodes that started empty, and they are a majority
-    /// by number or have restarted while loading. `docs/failures.md` describes both cases.
+    /// by number, could replace all disposable nodes, or have restarted while loading.
+    /// `docs/failures.md` describes these cases.
     fn lack_of_source(&self, node: usize, context: &Context) -> Option<Excuse> {
         let running = self.running_nodes();
         let members = self.size + running.iter().filter(|it| **it >= self.size).count();
@@ -104,6 +106,8 @@ impl World {
             None
         } else if near.len() > members / 2 {
             Some("empty nodes are cut off together, and are a majority")
+        } else if self.settings.deployment == Deployment::Disposable && near.len() >= self.size {
+            Some("empty nodes are cut off together, and could replace all disposable ones")
         } else {
             let loads: Vec<Context> = near
                 .iter()

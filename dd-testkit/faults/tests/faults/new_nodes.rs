@@ -11,18 +11,19 @@ const NEW: [usize; 2] = [3, 4];
 /// Longer than an empty node waits for a silent member, in seconds.
 const MEMBER_WAIT: u64 = 12;
 
-/// Lets two nodes join three over slow links, and cuts them off together `millis` after they have
-/// joined.
-async fn join_and_split(cluster: &Script, millis: u64) {
-    for new in NEW {
-        (0..3).for_each(|old| cluster.delay(old, new, Duration::from_millis(20)));
+/// Lets two nodes join the `size` members over slow links, and cuts them off together `millis` after
+/// they have joined.
+async fn join_and_split(cluster: &Script, size: usize, millis: u64) {
+    let new_nodes = [size, size + 1];
+    for new in new_nodes {
+        (0..size).for_each(|old| cluster.delay(old, new, Duration::from_millis(20)));
         cluster.start_joining(new);
     }
-    while !NEW.iter().all(|new| cluster.has_joined(*new)) {
+    while !new_nodes.iter().all(|new| cluster.has_joined(*new)) {
         sleep(Duration::from_millis(1)).await;
     }
     sleep(Duration::from_millis(millis)).await;
-    cluster.isolate(&NEW);
+    cluster.isolate(&new_nodes);
     cluster.wait(2 * MEMBER_WAIT).await;
 }
 
@@ -33,7 +34,7 @@ fn new_nodes_that_are_cut_off_together_do_not_serve_an_empty_store() {
         Scenario::new(3).run(async |cluster| {
             cluster.call(0, "SET price 7").await;
             cluster.settle().await;
-            join_and_split(cluster, millis).await;
+            join_and_split(cluster, 3, millis).await;
             outcomes.extend(NEW.map(|new| cluster.is_ready(new)));
             for new in NEW.into_iter().filter(|new| cluster.is_ready(*new)) {
                 assert_ne!(cluster.call(new, "GET price").await, Value::Null);
@@ -47,10 +48,31 @@ fn new_nodes_that_are_cut_off_together_do_not_serve_an_empty_store() {
     );
 }
 
+/// Swarm seed 27074545. The new nodes can't tell this from the loss of all old pods.
+#[test]
+fn new_nodes_only_start_without_data_if_they_can_replace_all_disposable_members() {
+    for (deployment, size, starts) in [
+        (Deployment::Disposable, 2, true),
+        (Deployment::Disposable, 3, false),
+        (Deployment::Volumes, 2, false),
+    ] {
+        let scenario = Scenario::new(size).deployment(deployment);
+        scenario.run(async |cluster| {
+            cluster.call(0, "SET price 7").await;
+            cluster.settle().await;
+            join_and_split(cluster, size, 0).await;
+            assert_eq!(cluster.is_ready(size), starts, "{deployment:?}, {size}");
+            cluster.heal();
+            cluster.settle().await;
+            assert_eq!(cluster.call(size, "GET price").await.text(), "7");
+        });
+    }
+}
+
 #[test]
 fn new_nodes_name_their_lost_sources_and_start_once_those_are_removed() {
     Scenario::new(3).run(async |cluster| {
-        join_and_split(cluster, 0).await;
+        join_and_split(cluster, 3, 0).await;
         let problems = cluster.problems(3);
         let problem = problems
             .iter()
