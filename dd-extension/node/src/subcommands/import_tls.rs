@@ -30,7 +30,7 @@ impl Tls {
         if roots.is_empty() {
             return Err(format!("{} contains no PEM certificate", trusted.display()).into());
         }
-        let provider = dd_identity::tls::provider();
+        let provider = dd_identity::tls::provider_with_p384();
         let standard =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
         let verifier = Verifier {

@@ -11,8 +11,9 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::{Error as PemError, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, RootCertStore, ServerConfig};
-use tokio_rustls::TlsAcceptor;
+use rustls::{CertificateError, RootCertStore};
+
+use crate::config::acceptor::TlsAcceptor;
 
 /// Maximum time in seconds before a certificate's expiry at which the status warns: 30 days, as for
 /// the cluster's certificates.
@@ -87,7 +88,7 @@ impl Number for CurrentExpiry {
 /// The certificate presented to new connections.
 struct Certificate {
     chain: Vec<CertificateDer<'static>>,
-    tls: Arc<ServerConfig>,
+    acceptor: TlsAcceptor,
 }
 
 impl TlsConfig {
@@ -125,7 +126,7 @@ impl TlsConfig {
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&self.current.lock().tls).into()
+        self.current.lock().acceptor.clone()
     }
 }
 
@@ -156,12 +157,8 @@ impl Certificate {
                 true => TlsError::EncryptedKey,
                 false => TlsError::Key(error),
             })?;
-        let tls = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_single_cert(chain.clone(), key)?;
-        let tls = Arc::new(tls);
-        Ok(Self { chain, tls })
+        let acceptor = TlsAcceptor::new(&chain, &key)?;
+        Ok(Self { chain, acceptor })
     }
 
     /// Returns the expiry of the certificate in the chain that expires first.

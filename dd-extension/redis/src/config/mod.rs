@@ -1,5 +1,6 @@
 //! Server configuration.
 
+pub(crate) mod acceptor;
 pub(crate) mod certificate;
 
 use std::path::PathBuf;

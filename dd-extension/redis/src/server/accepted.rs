@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dd_primary::{Admitted, Upstream};
-use rustls::server::Acceptor;
 use tokio::io::{AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
-use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
+use crate::config::acceptor::{TlsAcceptor, read_hello};
 use crate::server::accept::{ClientCountGuard, set_tcp_options};
 use crate::server::client_limit::{REJECT_TIMEOUT, refuse};
 use crate::server::connection::serve;
@@ -147,15 +146,14 @@ async fn handshake<S: Upstream>(
     tls: &TlsAcceptor,
     shared: &Shared,
 ) -> io::Result<TlsStream<S>> {
-    let hello = LazyConfigAcceptor::new(Acceptor::default(), stream);
-    let hello = timeout(HANDSHAKE_TIMEOUT, hello).await??;
+    let hello = timeout(HANDSHAKE_TIMEOUT, read_hello(stream)).await??;
     let turn = shared
         .limits
         .handshakes
         .acquire()
         .await
         .map_err(io::Error::other)?;
-    let rest = hello.into_stream(Arc::clone(tls.config()));
+    let rest = tls.answer(hello);
     tokio::task::yield_now().await;
     drop(turn);
     timeout(HANDSHAKE_TIMEOUT, rest).await?

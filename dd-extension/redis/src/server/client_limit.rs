@@ -6,7 +6,8 @@ use std::time::Duration;
 use dd_primary::Upstream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+
+use crate::config::acceptor::{TlsAcceptor, read_hello};
 
 /// Maximum number of rejections in progress at a time. Further connections are closed immediately.
 pub(crate) const MAX_REFUSED: usize = 32;
@@ -19,7 +20,7 @@ pub(crate) async fn refuse(stream: Box<dyn Upstream>, tls: Option<TlsAcceptor>) 
     let send = async {
         match tls {
             None => send_error(stream).await,
-            Some(tls) => send_error(tls.accept(stream).await?).await,
+            Some(tls) => send_error(tls.answer(read_hello(stream).await?).await?).await,
         }
     };
     timeout(REJECT_TIMEOUT, send).await?

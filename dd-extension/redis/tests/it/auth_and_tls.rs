@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 
 use dd_extension::Authority;
 use dd_extension::redis::RedisConfig;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
-    ALL_VERSIONS, ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    ALL_VERSIONS, ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned,
     SupportedProtocolVersion,
 };
 
@@ -60,7 +62,15 @@ impl Issued {
 
     /// Connects a client that supports the given TLS `versions`.
     fn connect(&self, address: SocketAddr, versions: &[&'static SupportedProtocolVersion]) -> Tls {
-        let provider = dd_identity::tls::provider();
+        self.connect_with(address, versions, dd_identity::tls::provider())
+    }
+
+    fn connect_with(
+        &self,
+        address: SocketAddr,
+        versions: &[&'static SupportedProtocolVersion],
+        provider: Arc<CryptoProvider>,
+    ) -> Tls {
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(versions)
             .unwrap()
@@ -107,6 +117,43 @@ async fn connections_are_encrypted() {
     drop((client, clients));
     // A plaintext client is not served.
     assert!(!served.connect().rest().contains("PONG"));
+}
+
+/// Any other choice costs a second round trip in TLS 1.3, and P-384 also costs much more CPU time.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_client_chooses_the_key_exchange_group() {
+    let issued = Issued::new();
+    let own = issued.authority.issue(&"a".parse().unwrap()).unwrap();
+    let (certificate, key) = (own.certificate_pem(), own.key_pem());
+    let config = RedisConfig::default().tls(certificate.as_bytes(), key.as_bytes());
+    let config = config.unwrap();
+    let open = Served::alone_with(config.clone()).await;
+    let full = Served::alone_with(config.clients(1)).await;
+    let mut occupant = issued.connect(full.address(), ALL_VERSIONS);
+    assert_eq!(ask(&mut occupant, "PING\r\n"), "+PONG\r\n");
+
+    let offers = [
+        vec![X25519, SECP256R1, SECP384R1],
+        vec![SECP256R1, SECP384R1, X25519],
+        vec![SECP384R1, X25519],
+        vec![SECP384R1],
+    ];
+    let refusal = "-ERR max number of clients reached\r\n";
+    for (served, reply) in [(&open, "+PONG\r\n"), (&full, refusal)] {
+        for version in [&TLS12, &TLS13] {
+            for groups in &offers {
+                let provider = CryptoProvider {
+                    kx_groups: groups.clone(),
+                    ..Arc::unwrap_or_clone(dd_identity::tls::provider())
+                };
+                let mut client = issued.connect_with(served.address(), &[version], provider.into());
+                assert_eq!(ask(&mut client, "PING\r\n"), reply);
+                let group = client.conn.negotiated_key_exchange_group().unwrap();
+                assert_eq!(group.name(), groups[0].name(), "{version:?}, {groups:?}");
+                assert_eq!(client.conn.handshake_kind(), Some(HandshakeKind::Full));
+            }
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
