@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dd_store::by_bytes::Reclaimable;
+use dd_store::by_bytes::{Lock, Reclaimable};
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -16,7 +16,7 @@ const EMPTY_COPY_BYTES: usize = 12 * 1024;
 
 /// A working copy, which one call uses at a time. Two copies of one document are safe, because they
 /// have different authors. A slot can therefore be evicted while it is in use.
-pub(crate) type Slot = Arc<Mutex<WorkingCopy>>;
+pub(crate) type Slot = Arc<Lock<WorkingCopy>>;
 
 pub(crate) struct Cache(Mutex<Tables>);
 
@@ -40,7 +40,7 @@ impl Cache {
         if let Some((slot, _)) = tables.copies.entries.get(key) {
             return Arc::clone(slot);
         }
-        let slot = Slot::new(WorkingCopy::new(tables.authors.remove(key)).into());
+        let slot = Arc::new(Lock::new(WorkingCopy::new(tables.authors.remove(key))));
         tables.copies.insert(key, Arc::clone(&slot), 0);
         slot
     }
@@ -92,7 +92,7 @@ impl Reclaimable for Cache {
 impl Tables {
     /// Moves the author out of the evicted `slot`, unless a call is using it.
     fn keep_author(&mut self, key: &str, slot: &Slot) {
-        let author = slot.try_lock().and_then(|mut copy| copy.author.take());
+        let author = slot.try_write().and_then(|mut copy| copy.author.take());
         if let Some(author) = author.filter(Author::has_written) {
             self.authors.insert(key, author, AUTHOR_BYTES);
             while self.authors.pop_excess().is_some() {}
@@ -137,5 +137,41 @@ impl<V> Table<V> {
     /// Removes the least recently used entry, if the table exceeds its limit.
     fn pop_excess(&mut self) -> Option<(String, V)> {
         (self.bytes > self.limit).then(|| self.pop_oldest())?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::thread::{scope, sleep};
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Whole calls can't show this, because an unoptimised build is slow to take the slot again.
+    #[test]
+    fn a_thread_that_takes_a_slot_again_lets_a_waiting_one_go_first() {
+        const ROUNDS: usize = 20;
+        let slot = Cache::new(1 << 20).slot("notes");
+        let is_fair = |_: &usize| {
+            let (started, had_turn) = (Barrier::new(2), AtomicBool::new(false));
+            scope(|threads| {
+                let held = slot.write();
+                threads.spawn(|| {
+                    started.wait();
+                    let _held = slot.write();
+                    had_turn.store(true, Ordering::Relaxed);
+                });
+                started.wait();
+                sleep(Duration::from_millis(20));
+                drop(held);
+                let _held = slot.write();
+                had_turn.load(Ordering::Relaxed)
+            })
+        };
+        // On a busy machine, the other thread may not have reached the queue, so allow exceptions.
+        let fair = (0..ROUNDS).filter(is_fair).count();
+        assert!(fair > ROUNDS / 2, "{fair} of {ROUNDS} rounds were fair");
     }
 }

@@ -89,7 +89,7 @@ impl UntypedDocuments {
     ) -> Result<R, DocumentError> {
         self.check_may_wait(key)?;
         let (stored, open) = (self.stored(key), OpenSlot::new(self, key.as_str()));
-        let mut copy = open.slot.lock();
+        let mut copy = open.slot.write();
         let current = copy.catch_up(&stored.read()?, &self.shape);
         let current = current.inspect_err(|error| {
             if let DocumentError::Unreadable(cause) = error {
@@ -247,7 +247,7 @@ impl Drop for OpenSlot<'_> {
         IS_OPEN.set(false);
         let Self { untyped, key, slot } = self;
         // If another call has the slot by now, that one reports the size.
-        let Some(bytes) = slot.try_lock().map(|copy| copy.heap_bytes()) else {
+        let Some(bytes) = slot.try_write().map(|copy| copy.heap_bytes()) else {
             return;
         };
         if !untyped.cache.resize(key, slot, bytes)

@@ -1,7 +1,8 @@
 //! The store inside a web service: shutdown from several tasks, shared handles and conveniences.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use dd_extension::types::{Json, LwwRegister, PnCounter, PnCounterView, record};
@@ -111,8 +112,51 @@ async fn threads_see_their_own_writes_through_a_shared_handle() {
             assert_eq!(shared.read(|cached| *cached >= stored), Ok(true));
         }
     };
-    std::thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(count))));
+    thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(count))));
     assert_eq!(*shared.get().unwrap(), 2000);
+}
+
+#[tokio::test]
+async fn a_thread_that_keeps_refreshing_a_shared_handle_does_not_starve_others() {
+    const READS: usize = 20;
+    /// Ends the test if a reader starves.
+    const MAX_DECODES: u64 = 2_000;
+    /// One that began as the reader arrived, the reader's own, and the next.
+    const DECODES_PER_READ: u64 = 3;
+    let (node, decodes) = (Node::alone().await, Arc::new(AtomicU64::new(0)));
+    let counter = Arc::clone(&decodes);
+    let decode = move |_: PnCounterView<'_>| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        thread::sleep(Duration::from_millis(3));
+    };
+    let shared = node.store.cached_shared(&HITS, decode).unwrap();
+    let (count, is_done) = (|| decodes.load(Ordering::Relaxed), AtomicBool::new(false));
+    let is_running = || !is_done.load(Ordering::Relaxed) && count() < MAX_DECODES;
+    let mut per_read = Vec::new();
+    thread::scope(|scope| {
+        // The key changes during every decode, so no reader finds a current value.
+        scope.spawn(|| {
+            while is_running() {
+                node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+                thread::sleep(Duration::from_micros(500));
+            }
+        });
+        scope.spawn(|| {
+            while is_running() {
+                shared.get().unwrap();
+            }
+        });
+        while per_read.len() < READS && is_running() {
+            thread::sleep(Duration::from_millis(1));
+            let before = count();
+            shared.get().unwrap();
+            per_read.push(count() - before);
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
+    // A busy machine can suspend the reader outside the lock's queue, so allow exceptions.
+    let fair = per_read.iter().filter(|count| **count <= DECODES_PER_READ);
+    assert!(fair.count() > READS / 2, "{per_read:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,11 +7,11 @@ use arc_swap::ArcSwap;
 use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 use dd_gossip::KeyVersion;
-use parking_lot::Mutex;
 
 use crate::api::Store;
 use crate::error::StoreError;
 use crate::key::Key;
+use crate::state::lock::Lock;
 use crate::state::reads::{OnMismatch, has_passed};
 
 type Decode<V> = dyn Fn(Option<NodeRef<'_>>) -> V + Send + Sync;
@@ -61,7 +61,7 @@ pub struct SharedCached<V>(Arc<Shared<V>>);
 struct Shared<V> {
     current: ArcSwap<Cached<Arc<V>>>,
     /// Held while `current` is replaced, so that a change is only decoded once.
-    refreshing: Mutex<()>,
+    refreshing: Lock<()>,
 }
 
 /// The store and key from which a cached value is read.
@@ -146,7 +146,7 @@ impl Store {
         let cached = self.cached(key, move |view| Arc::new(decode(view)))?;
         Ok(SharedCached(Arc::new(Shared {
             current: ArcSwap::from_pointee(cached),
-            refreshing: Mutex::new(()),
+            refreshing: Lock::new(()),
         })))
     }
 }
@@ -186,7 +186,7 @@ impl<V> SharedCached<V> {
 
     #[cold]
     fn refresh(&self) -> Arc<Cached<Arc<V>>> {
-        let _refreshing = self.0.refreshing.lock();
+        let _refreshing = self.0.refreshing.write();
         let mut cached = self.0.current.load_full();
         if !cached.is_current() {
             Arc::make_mut(&mut cached).refresh();

@@ -1,4 +1,6 @@
-//! The read-write lock that guards the replica.
+//! The read-write lock for the replica, and for other state that an application's thread can hold
+//! for long and take again at once: a document, or the refresh of a shared cached value. The
+//! mutexes of `std` and `parking_lot` would let such a thread starve all others.
 //!
 //! It is the lock of `std`, because that of `parking_lot` calls `sched_yield` several times before it
 //! sleeps. On a saturated machine, each call gives up a time slice, and the driver has long taken the
@@ -37,7 +39,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(1);
 /// A polling thread sleeps for the time that it has waited, divided by this.
 const PAUSE_DIVISOR: u32 = 16;
 
-pub(crate) struct Lock<T> {
+/// A read-write lock that lets no thread starve. This has no stable API.
+pub struct Lock<T> {
     value: RwLock<T>,
     /// The threads that sleep in `value`.
     blocked: Queue,
@@ -49,7 +52,7 @@ pub(crate) type ReadGuard<'a, T> = Guard<RwLockReadGuard<'a, T>>;
 pub(crate) type WriteGuard<'a, T> = Guard<RwLockWriteGuard<'a, T>>;
 
 /// A hold of a [`Lock`].
-pub(crate) struct Guard<G> {
+pub struct Guard<G> {
     /// Boxed to keep the guard small.
     span: Option<Box<EnteredSpan>>,
     held: G,
@@ -64,7 +67,8 @@ struct Queue {
 }
 
 impl<T> Lock<T> {
-    pub(crate) fn new(value: T) -> Self {
+    /// Creates an unlocked lock around `value`.
+    pub fn new(value: T) -> Self {
         Self {
             value: RwLock::new(value),
             blocked: Queue::new(),
@@ -78,9 +82,10 @@ impl<T> Lock<T> {
         Guard::new(acquired(self.value.try_read()).unwrap_or_else(|| self.wait_to_read()))
     }
 
+    /// Locks for writing.
     #[inline]
     #[track_caller]
-    pub(crate) fn write(&self) -> WriteGuard<'_, T> {
+    pub fn write(&self) -> WriteGuard<'_, T> {
         Guard::new(match acquired(self.value.try_write()) {
             Some(held) if self.blocked.is_empty() && self.polling.is_empty() => held,
             attempt => self.wait_to_write(attempt),
@@ -91,6 +96,12 @@ impl<T> Lock<T> {
     #[track_caller]
     pub(crate) fn try_read(&self) -> Option<ReadGuard<'_, T>> {
         Some(Guard::new(acquired(self.value.try_read())?))
+    }
+
+    /// Locks for writing, unless another thread holds the lock.
+    #[track_caller]
+    pub fn try_write(&self) -> Option<WriteGuard<'_, T>> {
+        Some(Guard::new(acquired(self.value.try_write())?))
     }
 
     /// Locks for reading, unless `alternative` returns something first.
