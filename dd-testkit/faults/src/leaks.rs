@@ -43,6 +43,14 @@ impl Cuts {
         reached.contains(to)
     }
 
+    /// Returns true if, at some time in `period`, `deaf` could send to `other`, but not hear it.
+    pub(crate) fn was_deaf(&self, deaf: &NodeId, other: &NodeId, period: &Range<Duration>) -> bool {
+        let is_cut = |from, to, time| self.of(from, to).iter().any(|cut| cut.contains(&time));
+        self.changes(period)
+            .into_iter()
+            .any(|time| is_cut(other, deaf, time) && !is_cut(deaf, other, time))
+    }
+
     /// Returns the times in `period` at which it begins, or at which any direction changed.
     fn changes(&self, period: &Range<Duration>) -> BTreeSet<Duration> {
         let times = self.0.values().flatten().flat_map(|it| [it.start, it.end]);

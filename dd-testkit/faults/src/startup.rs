@@ -5,6 +5,7 @@ use std::time::Duration;
 use dd_store::types::Context;
 
 use crate::checks::Excuse;
+use crate::nemesis::IDLE_TIMEOUT;
 use crate::process::Process;
 use crate::settings::Deployment;
 use crate::world::World;
@@ -41,7 +42,11 @@ impl World {
             self.machines[node].has_data.get() && (0..self.machines.len()).all(is_steady);
         let limit = match is_restart {
             true => RESTART_TIME,
-            false => RESTART_TIME + MEMBER_WAIT_RETRIES * self.config.timing.retry,
+            false => {
+                RESTART_TIME
+                    + MEMBER_WAIT_RETRIES * self.config.timing.retry
+                    + self.deaf_member_delay(node, process.started_at)
+            }
         };
         if is_ready || age >= limit {
             let since = self.now() - limit.min(age);
@@ -49,6 +54,18 @@ impl World {
             let excuse = trouble.or_else(|| self.reason_to_load(node, limit, since));
             self.expect_unless(excuse, is_ready, TOO_LATE, (node, age));
         }
+    }
+
+    /// Returns how much later a member may be declared down, if it has stopped hearing `node` after
+    /// `since`. Until its QUIC connections time out, it declares the others down, which restarts
+    /// their failure detection.
+    fn deaf_member_delay(&self, node: usize, since: Duration) -> Duration {
+        let has_deaf_member = || {
+            let (cuts, period) = (self.network.cuts(), since..self.now());
+            (self.running_nodes().into_iter())
+                .any(|other| cuts.was_deaf(self.name(other), self.name(node), &period))
+        };
+        IDLE_TIMEOUT * u32::from(self.settings.has_quic && has_deaf_member())
     }
 
     /// Returns why `node` need not have caught up within `time` from `since`.

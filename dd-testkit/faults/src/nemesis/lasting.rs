@@ -28,7 +28,7 @@ const TIME_PER_FURTHER_MEMBER: Duration = Duration::from_secs(2);
 /// Both times for a node that stops. It serves its clients for a second first.
 const STOP_TIME: Duration = Duration::from_secs(2);
 /// Time after which the connections of a node that hears nothing close. Only then is it silent.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// When the primary hands over because one of its links is broken.
 const LINK_HANDOVER: Range<Duration> = Duration::from_secs(12)..Duration::from_secs(15);
 /// Time in which other members replace a gateway and a source that have stopped delivering. It is

@@ -106,3 +106,17 @@ fn a_gateway_may_keep_forwarding_through_a_third_region() {
     let is_unchanged = report.log.concat().contains(fault);
     assert!(is_unchanged, "the seed has changed: {report}");
 }
+
+/// In this seed, a member greets a restarted node, and goes deaf before it has reported its context.
+/// The node waits until that member is down, which is late in about a third of the runs.
+#[test]
+fn a_restarted_node_starts_beside_a_member_that_has_gone_deaf() {
+    let mut swarm = Swarm::new(SwarmKind::Quic);
+    swarm.workload = Some("presence");
+    swarm.skipped = BTreeSet::from([0, 1, 2, 7, 9, 10, 11, 16, 17, 18]);
+    for _ in 0..6 {
+        let log = pass(&swarm, 8_200_083).log.concat();
+        let has_faults = log.contains("CrashAndRestart: [1]") && log.contains("Deaf: [2]");
+        assert!(has_faults, "the seed has changed: {log}");
+    }
+}
