@@ -43,12 +43,11 @@ impl Cuts {
         reached.contains(to)
     }
 
-    /// Returns true if, at some time in `period`, `deaf` could send to `other`, but not hear it.
-    pub(crate) fn was_deaf(&self, deaf: &NodeId, other: &NodeId, period: &Range<Duration>) -> bool {
-        let is_cut = |from, to, time| self.of(from, to).iter().any(|cut| cut.contains(&time));
-        self.changes(period)
-            .into_iter()
-            .any(|time| is_cut(other, deaf, time) && !is_cut(deaf, other, time))
+    /// Returns true if `deaf` stopped hearing `other` after `since`, while it could still send to it.
+    pub(crate) fn went_deaf(&self, deaf: &NodeId, other: &NodeId, since: Duration) -> bool {
+        let can_send = |time| !self.of(deaf, other).iter().any(|cut| cut.contains(&time));
+        let mut starts = self.of(other, deaf).iter().map(|cut| cut.start);
+        starts.any(|start| start > since && can_send(start))
     }
 
     /// Returns the times in `period` at which it begins, or at which any direction changed.

@@ -61,9 +61,9 @@ impl World {
     /// their failure detection.
     fn deaf_member_delay(&self, node: usize, since: Duration) -> Duration {
         let has_deaf_member = || {
-            let (cuts, period) = (self.network.cuts(), since..self.now());
+            let cuts = self.network.cuts();
             (self.running_nodes().into_iter())
-                .any(|other| cuts.was_deaf(self.name(other), self.name(node), &period))
+                .any(|other| cuts.went_deaf(self.name(other), self.name(node), since))
         };
         IDLE_TIMEOUT * u32::from(self.settings.has_quic && has_deaf_member())
     }

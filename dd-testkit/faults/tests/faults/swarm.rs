@@ -114,6 +114,7 @@ fn a_restarted_node_starts_beside_a_member_that_has_gone_deaf() {
     let mut swarm = Swarm::new(SwarmKind::Quic);
     swarm.workload = Some("presence");
     swarm.skipped = BTreeSet::from([0, 1, 2, 7, 9, 10, 11, 16, 17, 18]);
+    // QUIC seeds don't replay exactly. Nine times in ten, one of six runs is late.
     for _ in 0..6 {
         let log = pass(&swarm, 8_200_083).log.concat();
         let has_faults = log.contains("CrashAndRestart: [1]") && log.contains("Deaf: [2]");
