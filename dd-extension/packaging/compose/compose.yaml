@@ -2,7 +2,7 @@
 name: dd-redis
 
 x-node: &node
-  image: dd-node:0.1.8
+  image: dd-node:0.2.0
   pull_policy: never
   restart: unless-stopped
   # A node hands its writes over for up to 10 s, and then flushes them to disk.

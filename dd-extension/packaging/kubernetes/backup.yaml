@@ -46,7 +46,7 @@ spec:
           containers:
             # `kubectl exec` can lose output without failing, so only a verified file is kept.
             - name: keep
-              image: dd-node:0.1.8
+              image: dd-node:0.2.0
               workingDir: /backup
               command:
                 - sh

@@ -6,7 +6,7 @@ resources:
 images:
   - name: dd-node
     newName: dd-node
-    newTag: 0.1.8
+    newTag: 0.2.0
 # Made by `dd-node certs`. Other files make another secret, for which the nodes are restarted one after the other.
 secretGenerator:
   - name: dd-node-certs

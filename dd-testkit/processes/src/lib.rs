@@ -12,4 +12,4 @@ pub use memory::{peak_resident, resident};
 
 /// The commit of the last release, which `cargo xtask upgrade` and `cargo xtask semver` compare
 /// with.
-pub const LAST_RELEASE: &str = "e3228c5d";
+pub const LAST_RELEASE: &str = "c608dd15";
