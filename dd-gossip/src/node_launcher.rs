@@ -17,9 +17,12 @@ pub enum LaunchMode {
     Static,
     /// The node's peers are seeds. It detects failures, and runs on a simulated host, so that it
     /// can be killed.
-    Realistic(SwimTiming),
-    /// Like `Realistic`, for a node that leaves the cluster when it stops.
-    LeavingOnStop(SwimTiming),
+    Realistic {
+        /// The timing of failure detection.
+        timing: SwimTiming,
+        /// The minimum size of the cluster.
+        nodes: usize,
+    },
 }
 
 /// Starts and stops the nodes of a test cluster. Implemented by `StoreConfig`.

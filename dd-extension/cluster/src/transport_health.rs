@@ -11,8 +11,10 @@ pub struct TransportHealth {
     pub medium: Medium,
     /// The latest frame that the transport rejected with [`SendError::Size`].
     pub rejected_frame: Option<RejectedFrame>,
-    /// Why the seeds keep this autoscaled node from bootstrapping a cluster, with the remedy.
+    /// What keeps this node from bootstrapping a cluster, with the remedy.
     pub bootstrap_obstacle: Option<String>,
+    /// Whether the seeds have long been missing this node, which has no disk.
+    pub is_missing_from_seeds: bool,
 }
 
 /// A frame that was too large for the transport.

@@ -2,6 +2,7 @@
 //! variable or file therefore means the same to both. This crate has no stable API of its own.
 
 pub mod address;
+pub mod joining;
 pub mod secrets;
 pub mod text;
 pub mod variables;

@@ -26,8 +26,8 @@ use crate::state::departure::LeaveAttempt;
 /// A handle to the cluster that this node belongs to. Pass it to
 /// [`DistributedData::start`](crate::DistributedData::start). Clones refer to the same cluster.
 ///
-/// The node is a member from the moment it joins, whether or not a store is running: it sees the
-/// other members and they see it. Membership probes share the store's connections.
+/// A new node sees the members as soon as it has joined. It only becomes one of them once its store
+/// has loaded their data, so dropping this before leaves nothing behind. Membership probes share the store's connections.
 #[derive(Clone)]
 #[must_use = "a node without a store goes silent when this is dropped"]
 pub struct Cluster(pub(crate) ClusterNode);
@@ -38,12 +38,12 @@ impl Cluster {
     /// Joins the cluster, or bootstraps it together with the other nodes.
     ///
     /// This call is correct for every start of every node, even if all nodes start at once. It
-    /// needs the number of [nodes](ClusterConfig::nodes) in the cluster, and seeds that point to
-    /// some of them. All nodes can use the same settings, and the seeds may include the node's own
-    /// address.
+    /// needs the minimum number of [nodes](ClusterConfig::nodes), and [seeds](ClusterConfig::seed)
+    /// that lead to that many. All nodes can use the same settings, and the seeds may include the
+    /// node's own address.
     ///
-    /// If a member responds, the node joins. Otherwise the waiting nodes bootstrap the cluster:
-    /// after 1 s if all are present, or after 10 s if a majority is. The call waits indefinitely
+    /// If a member responds, the node joins. Otherwise the waiting nodes bootstrap the cluster once
+    /// that many have met, and every seed has answered. The call waits indefinitely
     /// and logs what it is waiting for. To give up, drop the future or wrap it in a timeout.
     /// [`ClusterConfig::join_only`] turns the bootstrap off.
     ///
@@ -55,7 +55,6 @@ impl Cluster {
     /// let config = ClusterConfig::new("127.0.0.1:7401".parse()?)
     ///     .identity(identity)
     ///     .nodes(3)
-    ///     .bootstrap_with_all()
     ///     .seed("127.0.0.1:7400")
     ///     .seed("127.0.0.1:7401")
     ///     .seed("127.0.0.1:7402");
@@ -125,16 +124,32 @@ impl Cluster {
     /// this node after a restart. The exception is a [static peer list](ClusterConfig::peer), where
     /// every node bootstraps on its first start.
     ///
-    /// If seeds are configured, the node first waits 2 s for them to respond, to avoid creating a
-    /// second cluster by mistake. Seed nodes that are themselves waiting to join do not count as a
-    /// cluster, and will join this one.
+    /// This is for tests and experiments. If the node restarts without its data and calls this again,
+    /// it serves an empty store. Services use [`join_or_bootstrap`](Self::join_or_bootstrap).
     ///
     /// # Errors
     ///
-    /// Fails like [`join`](Self::join), and with [`JoinError::Exists`] if an existing cluster
-    /// responds.
+    /// Fails like [`join`](Self::join), and with [`JoinError::BootstrapWithSeeds`] if seeds are
+    /// configured.
     pub async fn bootstrap(config: ClusterConfig) -> Result<Self, JoinError> {
         ClusterNode::bootstrap(config).await.map(Self)
+    }
+
+    /// Replaces the [seeds](ClusterConfig::seed) of this node without a restart.
+    ///
+    /// A node with [`nodes(1)`](ClusterConfig::nodes) only admits those that its seeds lead to, so
+    /// call this to grow it. Give its next process the same seeds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a seed is invalid, or the node has static peers or a custom transport. It then keeps
+    /// its seeds.
+    pub fn set_seeds(
+        &self,
+        seeds: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<(), JoinError> {
+        self.0
+            .set_seeds(seeds.into_iter().map(Into::into).collect())
     }
 
     /// Replaces this node's QUIC certificate without a restart. Call this before it expires.
@@ -228,8 +243,8 @@ impl Cluster {
     /// nodes have restarted.
     ///
     /// This returns at once, and a store can be started on the result. Until the service
-    /// [has joined](Membership::has_joined) a cluster, the store is not
-    /// [ready](crate::Store::ready), and its majority reads and writes time out.
+    /// has made the node a [member](crate::Stage::Member), the store is not
+    /// [ready](crate::Store::ready), refuses writes, and its majority reads time out.
     pub fn with_membership(
         id: ClusterId,
         node: NodeId,
@@ -300,15 +315,15 @@ impl Cluster {
     /// Leaves the cluster permanently. Call this before stopping the store.
     ///
     /// The node no longer counts towards majorities, and its [owned keys](crate::OwnedKeys) are
-    /// deleted. Its latest writes are replicated before the announcement, for up to the [stop
-    /// timeout](crate::StoreConfig::stop_timeout).
+    /// deleted. It first hands its data to a majority, for up to the [stop
+    /// timeout](crate::StoreConfig::stop_timeout), and otherwise to one member.
     ///
     /// Before that, the node stops granting [permits](crate::Permit) for stocks, and waits for the
     /// open ones, also for up to the stop timeout. If any remain, the other nodes treat this one as
     /// [removed](Self::remove), and refuse recounts for a day.
     ///
-    /// With `ClusterConfig::leave_on_stop`, you need not call this. If you do, it waits for a member
-    /// as that stop would, and the stop reports a failure.
+    /// The node leaves even if nobody takes its writes, and the [stop](crate::DistributedData::stop)
+    /// then fails. A node that the cluster does not need leaves by itself when it stops.
     ///
     /// A node that is only restarting should not leave. It then still counts towards majorities
     /// while it is down.

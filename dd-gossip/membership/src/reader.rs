@@ -14,7 +14,7 @@ use crate::reader_slots::{
     SourceResponse,
 };
 use crate::region_message::{self, REGION};
-use crate::{Member, MemberState, Membership, Message};
+use crate::{Member, MemberState, Membership, Message, NodeState, Stage};
 
 /// How often a read replica polls its source, or other nodes if it has no source.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -404,8 +404,11 @@ impl Membership for ReaderMembership {
         true
     }
 
-    fn has_joined(&self) -> bool {
-        self.has_joined
+    fn state(&self) -> NodeState {
+        NodeState::at(match self.has_joined {
+            true => Stage::Member,
+            false => Stage::Searching,
+        })
     }
 }
 
@@ -489,7 +492,10 @@ mod tests {
         connect(&mut nodes, Time::ZERO, "m", "r");
         let now = run(&mut nodes, Time::ZERO);
         assert_eq!(source(&mut nodes, "r"), None);
-        assert!(get(&mut nodes, "r").has_joined(), "there is a cluster");
+        assert!(
+            get(&mut nodes, "r").state().stage.has_joined(),
+            "there is a cluster"
+        );
         get(&mut nodes, "m").set_current(true);
         let now = run(&mut nodes, now);
         assert_eq!(source(&mut nodes, "r"), Some(node("m")));

@@ -3,7 +3,7 @@
 use dd_gossip_types::{FrameError, NodeId, Time};
 
 use crate::reachability::{REPORT, Reachability};
-use crate::{Member, MemberState, Membership, Message};
+use crate::{Member, MemberState, Membership, Message, NodeState};
 
 /// A fixed member list, which must be the same on all nodes. A member is up while it is connected.
 ///
@@ -42,6 +42,10 @@ impl StaticMembers {
 }
 
 impl Membership for StaticMembers {
+    fn state(&self) -> NodeState {
+        NodeState::default()
+    }
+
     fn members(&self) -> Vec<Member> {
         self.members.clone()
     }

@@ -76,6 +76,8 @@ impl Replica {
         let (own, written) = (self.core.config.replica, self.events_written());
         let members = self.core.peers.values().filter(|peer| peer.member);
         let events = members.map(|peer| match &peer.process {
+            // It claims to have all our events, but accepts none.
+            Some(process) if process.known.whole().is_sealed(own) => 0,
             Some(process) if is_delivered(&peer.node) && process.was_sent(own, written) => written,
             Some(process) => process.known.prefix(own),
             None => (peer.last_context.get(own)).map_or(0, |seqs| seqs.next_missing(1) - 1),

@@ -36,8 +36,9 @@ pub struct StartOptions<'a, F> {
     /// The members that the previous process saved, in their [kept](Member::kept) form. Those that
     /// had departed lose their votes, even if they have rejoined since.
     ///
-    /// Data without any saved members counts as a [copy](Self::was_copied), such as a restored
-    /// backup. Leave this at `None` if the driver never saves its members.
+    /// Unless they include this node as a member, its data may be incomplete, and it has to load
+    /// from the others. Data without any saved members counts as a [copy](Self::was_copied), such
+    /// as a restored backup. Leave this at `None` if the driver never saves its members.
     pub saved_members: Option<&'a [Member]>,
     /// Whether the driver knows that its files are a copy of another node's. Such a copy may lack
     /// acknowledged writes, so it starts without a vote. Also call [`DiskLog::forget_vote`], or the
@@ -140,11 +141,16 @@ impl Replica {
         mut options: StartOptions<'_, F>,
         now: Time,
     ) -> Self {
-        if options.was_copied {
+        let is_own = |member: &Member| member.node == config.node && member.state.is_member();
+        let is_complete = options.saved_members.map(|saved| saved.iter().any(is_own));
+        if options.was_copied || is_complete == Some(false) {
             options.restored = options.restored.take().map(Restored::without_vote);
         }
         let has_data = options.restored.is_some();
         let mut replica = Self::start(config, membership, options.restored.take(), now);
+        if has_data && let Some(is_complete) = is_complete {
+            replica.core.startup.set_disk_complete(is_complete);
+        }
         // The log only appends to its file if the replica still has exactly that state, so this
         // precedes anything that may add a mark.
         if let Some(log) = &mut options.log {

@@ -46,6 +46,13 @@ pub enum FrameError {
          remove the member first"
     )]
     ReaderName,
+    /// A new node wants to join a single node, whose seeds don't lead to it.
+    #[error(
+        "a node that is configured as a cluster of one (--nodes 1, `nodes(1)` in Rust) only admits \
+         the nodes that its own seeds lead to; add the new node to those seeds, and apply them \
+         with `dd-node renew` (`Cluster::set_seeds` in Rust)"
+    )]
+    NotInSeeds,
     /// The sender is not connected.
     #[error("received a frame from a node that is not connected")]
     NotConnected,

@@ -122,20 +122,14 @@ impl Side {
             || !holds!("minority-deletes-no-orphans")
     }
 
-    /// Returns whether this side may remove members that new nodes have replaced.
+    /// Returns how many voters this side needs to remove a member, which rules out that the rest
+    /// does the same.
     ///
-    /// The two sides of a partition must not remove each other, so of two halves only the one that
-    /// `has_first` member by name may.
-    pub fn may_replace_members(self, has_first: bool) -> bool {
-        self.is_majority() || self.share() == Share::Half && has_first
-    }
-
-    /// Returns how many voters this side needs to rule out that the rest has a voting majority.
-    ///
-    /// Only the missing members can vote there, and nodes that join them earn no vote without such a
-    /// majority. Our own members without a vote make no difference.
-    pub fn voters_to_outnumber_the_rest(self) -> usize {
-        self.missing() + 1
+    /// Only the missing members can vote there, and nodes that join them earn no vote without a
+    /// majority. Our own members without a vote make no difference. A tie goes to the side that
+    /// `has_first` name among our voters and the missing members.
+    pub fn voters_to_remove_a_member(self, has_first: bool) -> usize {
+        (self.missing() + usize::from(!has_first)).max(1)
     }
 
     fn missing(self) -> usize {

@@ -17,7 +17,6 @@ pub struct TestClusterBuilder<C> {
     data: Option<PathBuf>,
     latency: Duration,
     membership: SwimTiming,
-    leaves_on_stop: bool,
 }
 
 impl<C: NodeLauncher> TestClusterBuilder<C> {
@@ -28,7 +27,6 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
             data: None,
             latency: Duration::from_millis(1),
             membership: SwimTiming::default(),
-            leaves_on_stop: false,
         }
     }
 
@@ -64,15 +62,6 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
         self
     }
 
-    /// Makes each node leave the cluster when it stops, as with `ClusterConfig::leave_on_stop`.
-    ///
-    /// [`TestCluster::stop`] then fails the test if no member takes the node's data. Call
-    /// [`TestCluster::try_stop`] if you expect that.
-    pub fn leave_on_stop(mut self) -> Self {
-        self.leaves_on_stop = true;
-        self
-    }
-
     /// Starts all nodes together, and returns as soon as each has joined and started its store.
     ///
     /// As in production, the stores may not be ready or have their votes yet. Start your service
@@ -83,9 +72,9 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
     ///
     /// Panics if a node fails to start, for example because a setting is invalid.
     pub async fn start(self) -> TestCluster<C> {
-        let mode = match self.leaves_on_stop {
-            true => LaunchMode::LeavingOnStop(self.membership),
-            false => LaunchMode::Realistic(self.membership),
+        let mode = LaunchMode::Realistic {
+            timing: self.membership,
+            nodes: self.nodes.len(),
         };
         let network = Network::realistic(self.nodes.clone(), self.latency, mode);
         let mut cluster = TestCluster::new(self.config, network, self.nodes.clone(), self.data);

@@ -5,13 +5,15 @@
 
 mod network;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use dd_gossip::{
-    AddressError, MAX_FRAME, NodeId, SendError, Transport, TransportEvent, TransportStats,
+    AddressError, MAX_FRAME, NodeId, SeedCheck, SendError, Transport, TransportEvent,
+    TransportStats,
 };
 
 use network::{Network, PortId};
@@ -74,6 +76,7 @@ impl MemoryNetwork {
             network: self.clone(),
             node,
             port,
+            seeds: BTreeSet::new(),
         }
     }
 
@@ -125,6 +128,7 @@ pub struct MemoryTransport {
     network: MemoryNetwork,
     node: NodeId,
     port: PortId,
+    seeds: BTreeSet<NodeId>,
 }
 
 impl MemoryTransport {
@@ -159,13 +163,34 @@ impl Transport for MemoryTransport {
 
     fn seed(&mut self, address: &str) -> Result<(), AddressError> {
         match address.parse::<NodeId>() {
-            Ok(node) if node == self.node => Ok(()),
-            Ok(node) => self.connect(&node, address),
+            Ok(node) => {
+                self.seeds.insert(node.clone());
+                match node == self.node {
+                    true => Ok(()),
+                    false => self.connect(&node, address),
+                }
+            }
             Err(error) => Err(AddressError {
                 address: address.to_owned(),
                 reason: format!("the address must be a node name: {error}"),
             }),
         }
+    }
+
+    fn forget_seeds(&mut self) {
+        self.seeds.clear();
+    }
+
+    fn poll_seed_check(&mut self, _: &mut Context<'_>) -> Poll<Option<Vec<SeedCheck>>> {
+        let check = |seed: &NodeId| {
+            let answers = *seed == self.node
+                || self.network.with(|network| {
+                    network.dial(self.port, seed);
+                    network.is_connected(self.port, seed)
+                });
+            SeedCheck::of_one(seed.as_str(), answers.then(|| seed.clone()))
+        };
+        Poll::Ready(Some(self.seeds.iter().map(check).collect()))
     }
 
     fn forget(&mut self, node: &NodeId) {

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use crdt_core::Crdt;
 use dd_gossip::disk::DiskLog;
 use dd_gossip::{
-    Config, Event, Membership, NodeId, Replica, SendError, StartOptions, Swim, SwimTiming, Time,
-    Transport, TransportEvent, UpdateError, membership_frame, membership_message,
+    Config, Event, Member, Membership, NodeId, NodeState, Replica, SendError, StartOptions, Swim,
+    SwimTiming, Time, Transport, TransportEvent, UpdateError, membership_frame, membership_message,
 };
 use dd_transport_quic::QuicTransport;
 use tokio::time::{Instant, Sleep, sleep};
@@ -36,9 +36,12 @@ pub(crate) struct Node {
     timer: Pin<Box<Sleep>>,
     commit_at: Time,
     /// The membership's `version` and `has_joined` when the replica last got the members.
-    version: Option<(u64, bool)>,
+    version: Option<(u64, NodeState)>,
     /// The connected peers, each with the frames that wait for room in its send queue.
     peers: BTreeMap<NodeId, VecDeque<Bytes>>,
+    seeds_checked_at: Time,
+    /// The member list on disk.
+    saved: Vec<Member>,
 }
 
 impl Node {
@@ -89,6 +92,8 @@ impl Node {
             commit_at: Time::ZERO,
             version: None,
             peers: BTreeMap::new(),
+            seeds_checked_at: Time::ZERO,
+            saved,
         };
         node.update_members(Time::ZERO)?;
         Ok(node)
@@ -128,8 +133,13 @@ impl Node {
                 self.handle(event);
                 continue;
             }
+            if self.check_seeds(cx).is_ready() {
+                continue;
+            }
+            let next_check = self.next_seed_check().filter(|at| *at > self.now());
             let due = self.replica.poll_timeout().min(self.commit_at);
-            let due = self.membership.poll_timeout().map_or(due, |at| at.min(due));
+            let others = self.membership.poll_timeout().into_iter().chain(next_check);
+            let due = others.fold(due, Time::min);
             self.timer.as_mut().reset(self.started + due.since_start());
             if self.timer.as_mut().poll(cx).is_pending() {
                 return Ok(());
@@ -177,14 +187,11 @@ impl Node {
         while let Some(node) = self.membership.poll_unwanted() {
             self.transport.forget(&node);
         }
-        let version = Some((self.membership.version(), self.membership.has_joined()));
+        let version = Some((self.membership.version(), self.membership.state()));
         if std::mem::replace(&mut self.version, version) == version {
             return Ok(());
         }
         let members = self.replica.handle_membership(now, &self.membership);
-        if self.membership.has_joined() {
-            members::save(&self.directory, &members)?;
-        }
         for member in members {
             if !member.state.is_member() {
                 self.transport.forget(&member.node);
@@ -197,12 +204,37 @@ impl Node {
         Ok(())
     }
 
+    fn next_seed_check(&self) -> Option<Time> {
+        Some(self.seeds_checked_at + self.membership.state().seed_check_interval?)
+    }
+
+    /// Tells the membership service where the seeds lead, if that is due. It needs to know before it
+    /// can bootstrap a cluster.
+    fn check_seeds(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.next_seed_check().is_none_or(|at| self.now() < at) {
+            return Poll::Pending;
+        }
+        let seeds = std::task::ready!(self.transport.poll_seed_check(cx));
+        self.seeds_checked_at = self.now();
+        // An application would show the returned reason while the node waits.
+        (self.membership).handle_seed_check(self.seeds_checked_at, seeds.as_deref());
+        Poll::Ready(())
+    }
+
     /// Step 3: disk. This blocks, so a busy node would commit on another thread.
     fn commit(&mut self, now: Time) -> Result<()> {
         self.commit_at = now + COMMIT_INTERVAL;
         let snapshot = self.replica.disk_snapshot();
         if !self.log.has(&snapshot) {
             self.replica.handle_kept(now, &self.log.commit(&snapshot)?);
+        }
+        // A saved list makes the next process serve what the disk has, so there is none before then.
+        let members = self.membership.members();
+        if let Some(members) = self.replica.members_to_save(&members)
+            && members != self.saved
+        {
+            members::save(&self.directory, members)?;
+            self.saved = members.to_vec();
         }
         Ok(())
     }

@@ -30,7 +30,7 @@ impl Store {
     /// Fails like that function.
     pub async fn delivered(&self, level: Consistency) -> Result<Delivered<'_>, BarrierError> {
         self.check()?;
-        self.check_level(level).await?;
+        self.check_write_level(level).await?;
         let begin = |replica: &mut Replica| replica.begin_confirm_seen(level).map(Barrier::Confirm);
         let guard = BarrierGuard::begin(&self.inner, begin, self.inner.barriers.timeout).await?;
         let Barrier::Confirm(confirm) = guard.barrier else {
@@ -58,7 +58,7 @@ impl Delivered<'_> {
     ///
     /// Fails if that takes too long.
     pub async fn confirmed(&self) -> Result<(), BarrierError> {
-        self.guard.answered(|nodes| self.level.needed(nodes)).await
+        self.guard.answered(|it| it.needed(self.level)).await
     }
 
     /// Waits until the writes are confirmed in such a way that any majority read which began after

@@ -9,8 +9,7 @@ impl Store {
     /// Waits for the initial catch-up, after which this node has all the data of the first peer
     /// that responded.
     ///
-    /// The store can be read before that. It can also be written, unless the node is
-    /// [autoscaled](crate::ClusterConfig::autoscale). There is no built-in timeout, so wrap the call
+    /// The store can be read before that. A new node refuses writes until then. There is no built-in timeout, so wrap the call
     /// in your own. Cancel-safe.
     ///
     /// When this returns depends on the other members that the node knew when the store started:
@@ -19,7 +18,7 @@ impl Store {
     ///   [peers](crate::ClusterConfig::peer): it returns immediately, with an empty store.
     /// * Other members, as after [`Cluster::join`](crate::Cluster::join): it returns once the
     ///   data of all that are running has arrived. With a static peer list this also applies to the
-    ///   very first start, so the first node waits for the second.
+    ///   very first start, at which every node waits for all the others.
     /// * All other members are down: it waits until one of them returns, or all of them have been
     ///   removed. This can happen with a static peer list, or when a store is restarted on
     ///   the same `Cluster`. A new process that uses seeds does not get this far, because `join`

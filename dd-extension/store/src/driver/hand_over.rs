@@ -1,11 +1,11 @@
-//! Waits until members that stay have all data of a node that leaves on stop. That includes the
-//! events of other nodes, which may have left theirs with this one.
+//! Waits until members that stay have the data of a node that stops. If it leaves, that
+//! includes the events of other nodes, which may have left theirs with this one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crdt_core::{Context, holds};
-use dd_gossip::{Refresh, Replica, Time};
+use dd_gossip::{Refresh, Replica, Side, Time};
 
 use crate::driver::Driver;
 
@@ -59,8 +59,39 @@ impl Polling {
     }
 }
 
-/// An autoscaled node's attempts to leave its data with a majority.
+/// The voters that have to stay, and to have a node's data, before it leaves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Successors {
+    /// Enough to overlap every later majority.
+    MajorityWithThisNode,
+    /// Enough to be a majority by themselves, for a node that can stay a member instead. It gives up
+    /// its vote by leaving, and needs them to get it back after a restart.
+    MajorityOfTheRest,
+}
+
+impl Successors {
+    fn needed(self, replica: &Replica) -> usize {
+        match self {
+            Self::MajorityOfTheRest if holds!("disk-leaves-only-a-majority-behind") => {
+                Side::majority_of(replica.nodes() - 1)
+            }
+            _ => (Side::majority_of(replica.nodes()) - 1).max(1),
+        }
+    }
+
+    /// Returns whether there may be enough of them soon. Only a node that has to leave waits for
+    /// members that are down, or for new ones.
+    fn are_possible(self, replica: &Replica) -> bool {
+        let must_leave = self == Self::MajorityWithThisNode;
+        let members = replica.members_not_stopped();
+        let possible = members.filter(|(_, is_down)| must_leave || !is_down);
+        possible.count() >= self.needed(replica) || must_leave && replica.has_successor()
+    }
+}
+
+/// A node's attempts to leave its data with a majority.
 struct HandOver {
+    successors: Successors,
     stage: Stage,
     /// When the stage began, or in `Yielded`, when it ends.
     at: Time,
@@ -81,17 +112,18 @@ enum Stage {
 impl HandOver {
     /// Takes the next step if one is possible. Returns true once the node may leave.
     fn advance(&mut self, replica: &mut Replica, now: Time, polling: &mut Polling) -> bool {
+        let needed = self.successors.needed(replica);
         match &self.stage {
             Stage::Yielded if now < self.at => {}
-            _ if !replica.try_announce_leave() => self.step_back(replica, now, polling),
+            _ if !replica.try_announce_leave_to(needed) => self.step_back(replica, now, polling),
             Stage::Yielded => {
                 (self.stage, self.at) = (Stage::Announced(replica.context().clone()), now);
             }
-            Stage::Announced(events) if replica.is_left_with_voters(events) => {
+            Stage::Announced(events) if replica.is_left_with_voters(events, needed) => {
                 (self.stage, self.at) = (Stage::Withdrawn(replica.withdraw_from_majorities()), now);
                 polling.restart(now);
             }
-            Stage::Withdrawn(events) if replica.is_left_with_voters(events) => return true,
+            Stage::Withdrawn(events) if replica.is_left_with_voters(events, needed) => return true,
             // A member that seems to stay may be dead, so those that leave may need each other.
             _ if now >= self.at + self.patience
                 && !replica.is_first_to_leave()
@@ -131,20 +163,41 @@ impl Driver {
         .await;
     }
 
-    /// Runs until voters that stay have all the events for which this node has counted in a majority,
-    /// and form one together with it. They then overlap every later majority. If too many nodes
-    /// leave at once for that, they take turns.
-    pub(super) async fn wait_for_majority(&mut self) {
-        if !holds!("autoscaled-stop-needs-a-majority") {
-            return self.wait_for_member().await;
+    /// Runs until the `successors` have all the events for which this node has counted in a majority.
+    /// If too many nodes leave at once for that, they take turns. Returns false as soon as too few
+    /// members are left.
+    pub(super) async fn wait_for_successors(&mut self, successors: Successors) -> bool {
+        if !holds!("leaving-node-needs-a-majority") {
+            self.wait_for_member().await;
+            return true;
         }
         let mut hand_over = HandOver {
+            successors,
             stage: Stage::Yielded,
             at: Time::ZERO,
             patience: FIRST_PATIENCE,
         };
-        self.poll_peers_until(|replica, now, polling| hand_over.advance(replica, now, polling))
-            .await;
+        let mut is_possible = true;
+        self.poll_peers_until(|replica, now, polling| {
+            is_possible = successors.are_possible(replica);
+            !is_possible || hand_over.advance(replica, now, polling)
+        })
+        .await;
+        is_possible
+    }
+
+    /// Runs until another member has this node's first `events`, or all others have stopped.
+    pub(super) async fn wait_for_own_writes(&mut self, events: u64) {
+        self.poll_peers_until(|replica, _, _| {
+            replica.events_on_members(|_| false) >= Some(events)
+                || replica.members_not_stopped().next().is_none()
+        })
+        .await;
+    }
+
+    /// Returns true if no member has ever counted this node.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.store.is_reader || self.network.membership().state().is_unknown
     }
 
     /// Keeps querying and dialling the peers until `is_done` returns true.
@@ -156,7 +209,7 @@ impl Driver {
         let incarnation = store.replica_id();
         let mut polling = Polling::new(store.now());
         // A candidate that nobody counts has neither written nor acknowledged anything.
-        while self.network.membership().may_be_counted() && holds!("stop-waits-for-a-member") {
+        while !self.is_unknown() && holds!("stop-waits-for-a-member") {
             let now = store.now();
             let advance = |replica: &mut Replica| {
                 // A reset has discarded the events.

@@ -535,5 +535,5 @@ impl Stage {
 }
 
 fn majority(replica: &Replica) -> usize {
-    Consistency::majority().needed(replica.nodes())
+    replica.needed(Consistency::majority())
 }

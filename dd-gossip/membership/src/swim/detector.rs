@@ -69,14 +69,14 @@ impl Swim {
         while let Some(notification) = self.detector.runtime.to_notify() {
             rejoined |= matches!(notification, OwnedNotification::Rejoin(_));
         }
-        if rejoined && !self.left {
+        if rejoined && !self.has_left() {
             self.update_local_entry(now);
         }
         self.refresh_states(now);
         // Nodes that have declared each other down send each other no probes, and would not notice
         // the end of a partition that their connection has survived.
         let should_announce = holds!("down-members-get-announcements")
-            && !self.left
+            && !self.has_left()
             && self.connected_and_down().next().is_some();
         self.detector.next_announcement = should_announce.then(|| {
             self.detector

@@ -8,7 +8,7 @@ use dd_gossip_types::{FrameError, NodeId, Time};
 
 use super::Swim;
 use crate::reader_slots::SourceResponse;
-use crate::{Membership, Message};
+use crate::{Message, Stage};
 
 impl Swim {
     /// Reports changes in the set of downstream read replicas to all connected nodes.
@@ -52,7 +52,7 @@ impl Swim {
         }
         self.connected.remove(reader);
         self.sync.remove(reader);
-        let may_serve = self.has_joined() && !self.left && self.is_current;
+        let may_serve = self.stage == Stage::Member && self.is_current;
         let accepted = may_serve && self.slots.acquire(now, reader, address)?;
         let alive = self
             .states

@@ -15,8 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::holds;
-use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Region, Time};
+use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Region};
 
 use super::{PACKET, Swim};
 use crate::MemberState;
@@ -27,10 +26,6 @@ use crate::roster::{RosterUpdate, text};
 pub(super) const MEMBER_REGIONS: u8 = 12;
 /// Maximum number of members in that message. With the longest names, it still fits in a frame.
 const MAX_PER_MESSAGE: usize = dd_gossip_types::MAX_CHUNK / (2 * MAX_NAME + 3);
-
-/// How long it can take for all members of a partitioned region to be declared down, in suspicion
-/// timeouts.
-const REGION_TIMEOUT_FACTOR: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Regions {
@@ -118,26 +113,14 @@ impl Swim {
         Ok(())
     }
 
-    /// Returns the earliest time at which `node`, which is down, may be replaced.
-    ///
-    /// If it has a region, this allows time for the rest of the region to be declared down too.
-    /// Returns `None` if the whole region is down.
-    pub(super) fn replaced_at(&self, node: &NodeId) -> Option<Time> {
-        let since = self.replacement.down_members.get(node)?.since;
-        // If the node has a region, delay its replacement. Otherwise, the members of a partitioned
-        // region would be replaced one by one before all of them are declared down.
-        let Some(region) = self
-            .regions
-            .known
-            .get(node)
-            .filter(|_| holds!("silent-region-is-not-replaced"))
-        else {
-            return Some(since);
+    /// Returns whether the whole region of `node` is down, or may be.
+    pub(super) fn is_region_silent(&self, node: &NodeId) -> bool {
+        let Some(region) = self.regions.known.get(node) else {
+            return self.regions.known.contains_key(&self.local);
         };
         let is_alive_in_region = |(node, _, state): &(NodeId, u64, MemberState)| {
             state.is_alive() && self.regions.known.get(node) == Some(region)
         };
-        let is_any = self.states.list.iter().any(is_alive_in_region);
-        is_any.then(|| since + self.timing.suspect * REGION_TIMEOUT_FACTOR)
+        !self.states.list.iter().any(is_alive_in_region)
     }
 }

@@ -1,7 +1,9 @@
 //! Removes replaced members one at a time, each after a majority has confirmed the member list.
 //!
 //! Majorities of two lists that differ by one member overlap. After two removals they need not, so
-//! both sides of a partition could elect a primary. Each removal therefore takes a *round*:
+//! both sides of a partition could elect a primary, and a majority read could miss a write. So the
+//! replica first *prepares* each removal: it fetches the data of all members that are up, and waits
+//! until a majority of the remaining members has it. The removal then takes a *round*:
 //!
 //! 1. A node proposes the removal to all members, and compares rosters with them.
 //! 2. A member objects if it has just seen a proposal to remove a different one.
@@ -25,6 +27,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crdt_core::codec::{DecodeError, Writer};
+use crdt_core::holds;
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Side, Time};
 
 use super::{LOG_TARGET, Swim};
@@ -41,10 +44,37 @@ const RETRY_PAUSE: Range<usize> = 200..500;
 
 #[derive(Debug, Default)]
 pub(super) struct Removal {
+    preparation: Option<Preparation>,
+    /// The number of preparations so far.
+    preparations: u64,
     round: Option<Round>,
     next_round_at: Time,
     /// The member of the last proposal that we accepted, and until when it blocks others.
     proposed: Option<(NodeId, Time)>,
+}
+
+/// The replica's work before a removal from one member list.
+#[derive(Debug)]
+struct Preparation {
+    members: Arc<BTreeSet<NodeId>>,
+    is_done: bool,
+}
+
+impl Removal {
+    /// Returns the number of the preparation that is under way or done, if any.
+    pub(super) fn pending(&self) -> Option<u64> {
+        self.preparation.as_ref().map(|_| self.preparations)
+    }
+
+    /// Records that the replica has finished the preparation with this `number`.
+    pub(super) fn record_prepared(&mut self, now: Time, number: Option<u64>) {
+        if let Some(preparation) = &mut self.preparation
+            && number == Some(self.preparations)
+            && !std::mem::replace(&mut preparation.is_done, true)
+        {
+            self.next_round_at = now;
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -63,6 +93,9 @@ struct Round {
 impl Swim {
     /// Returns when to begin the next round, if a member has been replaced.
     pub(super) fn next_removal_at(&self) -> Option<Time> {
+        if self.removal.preparation.is_some() {
+            return Some(self.removal.next_round_at);
+        }
         let due = self.replaced().into_iter().map(|(at, _)| at).min()?;
         Some(due.max(self.removal.next_round_at))
     }
@@ -80,8 +113,13 @@ impl Swim {
         }
         let last = self.removal.round.take();
         let Some(node) = self.due_removals(now).next() else {
+            self.removal.preparation = None;
             return;
         };
+        if !self.prepare_removal() && holds!("removal-waits-for-data") {
+            self.removal.next_round_at = now + self.timing.probe;
+            return;
+        }
         let timed_out = last.filter(|round| round.asked.len() >= round.missing);
         let probes = timed_out.map_or(1, |round| MAX_ROUND_PROBES.min(2 * round.probes));
         if probes == MAX_ROUND_PROBES {
@@ -120,6 +158,21 @@ impl Swim {
         }
         self.removal.round = Some(round);
         self.remove_if_confirmed(now);
+    }
+
+    /// Asks the replica to prepare a removal from the current members, unless it has been asked.
+    /// Returns whether it is done.
+    fn prepare_removal(&mut self) -> bool {
+        let (removal, members) = (&mut self.removal, &self.states.members);
+        removal.preparation.take_if(|it| it.members != *members);
+        let preparation = removal.preparation.get_or_insert_with(|| {
+            removal.preparations += 1;
+            Preparation {
+                members: Arc::clone(members),
+                is_done: false,
+            }
+        });
+        preparation.is_done
     }
 
     /// Records a proposal to remove `node`. Returns false if another one blocks it.

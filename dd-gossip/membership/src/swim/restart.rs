@@ -1,24 +1,49 @@
-//! Carries a node's observations of the members across a restart, as [`MemberNotes`].
+//! Resumes a node's membership after a restart, from its member list and its [`MemberNotes`].
 //!
-//! Without notes, a restarted node never replaces a member that it has not met since, and relies on
-//! its peers for the age of each grace period. That is safe, so doubtful notes are ignored. Whom a
-//! member knew is what permits its replacement, and must only be restored together with everything
-//! that forbids it: the member's region, and its exemption as part of a surplus.
-
-use std::sync::Arc;
+//! Without notes, a restarted node does not replace a member whose region it doesn't know, and
+//! relies on its peers for the age of each grace period. That is safe, so doubtful notes are ignored.
 
 use crdt_core::holds;
 use dd_gossip_types::Time;
 
 use super::Swim;
-use crate::Member;
 use crate::notes::{MemberNotes, Note};
-use crate::roster::{Age, Departure};
+use crate::roster::{Age, Departure, Entry};
+use crate::{Member, MemberState, Stage};
 
 impl Swim {
+    /// Restores the member list from an earlier run. This node starts as a member, and the other
+    /// `members` count as down until they respond.
+    ///
+    /// Call it before the first connection, and only with a list that `Replica::members_to_save`
+    /// has returned, and in which this node is a member. With any other, the node would serve
+    /// without the data, or form a cluster of its own.
+    #[must_use]
+    pub fn resume(mut self, members: &[Member]) -> Self {
+        for member in members.iter().filter(|member| member.node != self.local) {
+            let gone = match member.state {
+                MemberState::Removed if member.may_return => Some(Departure::Removed),
+                // `Left` has the lowest precedence among departures, so a peer's record that the
+                // node was removed will override it.
+                MemberState::Left | MemberState::Removed => Some(Departure::Left),
+                MemberState::Up | MemberState::Suspect | MemberState::Down => None,
+            };
+            let entry = Entry {
+                generation: member.generation,
+                gone,
+                address: member.address.clone(),
+            };
+            self.roster.join(Time::ZERO, &member.node, entry);
+        }
+        let entry = self.own_entry();
+        self.roster.join(Time::ZERO, &self.local, entry);
+        self.enter(Stage::Member);
+        self.refresh_states(Time::ZERO);
+        self
+    }
+
     /// Like [`resume`](Self::resume), and also restores the `notes` of the run that listed
-    /// `members`. Call it after [`of_nodes`](Self::of_nodes).
-    #[doc(hidden)]
+    /// `members`.
     #[must_use]
     pub fn resume_with(mut self, members: &[Member], notes: Option<&MemberNotes>) -> Self {
         self = self.resume(members);
@@ -36,28 +61,15 @@ impl Swim {
     }
 
     fn restore_notes(&mut self, members: &[Member], notes: &MemberNotes) {
-        // With a smaller size, enough members can be up although no node has replaced the others.
-        let may_replace = notes.nodes.is_some() && self.nodes >= notes.nodes
-            || !holds!("smaller-size-replaces-no-member");
         for member in members {
             let node = &member.node;
             let Some(note) = notes.members.get(node).filter(|_| *node != self.local) else {
                 continue;
             };
-            if let Some(knew) = &note.knew
-                && may_replace
-                && holds!("known-members-survive-restart")
-            {
-                let known = &mut self.replacement.known_members;
-                known.insert(node.clone(), Arc::clone(knew));
-            }
             if let Some(region) = &note.region
                 && holds!("regions-survive-restart")
             {
                 self.regions.known.insert(node.clone(), region.clone());
-            }
-            if note.is_exempt && holds!("surplus-survives-restart") {
-                self.replacement.surplus.exempt.insert(node.clone());
             }
             // The member list is saved separately, and may record a later departure.
             let is_same_departure = note.generation == member.generation
@@ -71,29 +83,22 @@ impl Swim {
                 self.roster.set_departure_age(node, age);
             }
         }
-        self.update_surplus(Time::ZERO);
     }
 
     pub(super) fn take_notes(&self, now: Time) -> MemberNotes {
         let others = self.roster.iter().filter(|(node, _)| **node != self.local);
         let members = others.map(|(node, entry)| {
-            let knew = self.replacement.known_members.get(node);
             let note = Note {
                 generation: entry.generation,
                 region: self.regions.known.get(node).cloned(),
-                knew: knew.filter(|_| entry.gone.is_none()).cloned(),
-                // A restarted node waits a minute anyway before it removes a disposable member.
-                is_exempt: self.is_exempt(now, node)
-                    && !self.replacement.surplus.disposable.contains(node),
                 departed: self.roster.departure_age(node),
                 may_return: entry.gone == Some(Departure::Removed),
             };
             (node.clone(), note)
         });
-        let local = self.roster.get(&self.local);
+        let listed = self.roster.get(&self.local).filter(|_| !self.is_hidden());
         MemberNotes {
-            generation: local.map_or(0, |local| local.generation),
-            nodes: self.nodes,
+            generation: listed.map_or(self.generation(), |local| local.generation),
             taken_at: now,
             members: members.collect(),
         }

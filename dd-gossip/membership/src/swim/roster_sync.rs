@@ -27,10 +27,9 @@ use crdt_core::holds;
 use dd_gossip_types::rng::Rng;
 use dd_gossip_types::{FrameError, NodeId, Time};
 
-use super::bootstrap::Phase;
 use super::{NEWCOMER, ROSTER, Swim};
+use crate::Message;
 use crate::roster::{self, PARTS, RosterUpdate};
-use crate::{Membership, Message};
 
 pub(super) const SUMMARY: u8 = 5;
 pub(super) const HASHES: u8 = 6;
@@ -149,7 +148,8 @@ impl Swim {
         let Some(mut due) = self.sync.unsent_entries.remove(peer) else {
             return;
         };
-        if !self.passes_on_roster() {
+        let passes_on_roster = self.passes_roster_to(peer);
+        if !passes_on_roster {
             due.retain(|node| *node == self.local && !self.is_hidden());
         }
         // Include members that are down. Otherwise, a new node would compute majorities without
@@ -167,8 +167,11 @@ impl Swim {
                 })
             })
             .collect();
-        let has_joined = self.has_joined() && self.passes_on_roster();
-        self.send_updates(if has_joined { ROSTER } else { NEWCOMER }, &updates, peer);
+        let kind = match self.has_joined() && passes_on_roster {
+            true => ROSTER,
+            false => NEWCOMER,
+        };
+        self.send_updates(kind, &updates, peer);
         self.send_member_regions(peer, &updates);
         self.send_ages(peer, updates);
     }
@@ -186,7 +189,7 @@ impl Swim {
     fn send_complete(&mut self, to: &NodeId) {
         let mut w = Writer::new();
         w.byte(COMPLETE);
-        w.byte(u8::from(self.has_joined() && self.passes_on_roster()));
+        w.byte(u8::from(self.has_joined() && self.passes_roster_to(to)));
         self.send(to, w);
     }
 
@@ -222,7 +225,11 @@ impl Swim {
         let others = |peer: &&NodeId| Some(*peer) != from && *peer != node;
         let mut random: Vec<&NodeId> = self.sync.hash_peers.iter().filter(others).collect();
         // When leaving, tell every peer directly, because our connections are about to close.
-        let fanout = if self.left { usize::MAX } else { GOSSIP_FANOUT };
+        let fanout = if self.has_left() {
+            usize::MAX
+        } else {
+            GOSSIP_FANOUT
+        };
         let mut chosen: Vec<&NodeId> = self.sync.legacy_peers.iter().filter(others).collect();
         if self.connected.contains_key(node) && Some(node) != from {
             chosen.push(node);
@@ -238,7 +245,7 @@ impl Swim {
 
     /// Starts a comparison with a random peer if one is due.
     pub(super) fn compare_if_due(&mut self, now: Time) {
-        if self.sync.next_comparison.take_if(|at| *at <= now).is_none() || self.left {
+        if self.sync.next_comparison.take_if(|at| *at <= now).is_none() || self.has_left() {
             return;
         }
         // A candidate has no entries to give, and asks for ours by itself.
@@ -308,9 +315,6 @@ impl Swim {
             false => self.sync.joined_peers.insert(from.clone()),
         };
         let is_equal = hash == self.roster.hash() && !(is_newcomer && self.roster.has_departed());
-        if is_equal {
-            self.record_known_members(from);
-        }
         if flags & WANTS_COMPARISON != 0 {
             if is_equal {
                 self.send_complete(from);
@@ -380,7 +384,7 @@ impl Swim {
             _ => self.sync.pending_comparisons.remove(from),
         };
         if was_requested && (joined || !holds!("newcomers-do-not-join-each-other")) {
-            self.join_as(Phase::Joined);
+            self.record_roster_received();
         }
         if let Some(count) = self.sync.unanswered.get_mut(from) {
             *count = count.saturating_sub(1);

@@ -50,9 +50,6 @@ impl Swim {
                 .entry(node)
                 .or_insert(Downtime { since, logged });
         }
-        self.replacement
-            .known_members
-            .retain(|node, _| self.roster.get(node).is_some());
         // Keep the regions of connected nodes, because a region arrives before the node's roster
         // entry.
         self.regions
@@ -73,7 +70,6 @@ impl Swim {
             self.states.members = Arc::new(members.cloned().collect());
         }
         self.states.list = states;
-        self.update_surplus(now);
     }
 
     /// Returns a hash of foca's member states. This is a cheap check for changes: it runs for every

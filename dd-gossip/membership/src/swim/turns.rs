@@ -21,7 +21,6 @@ use crdt_core::holds;
 use dd_gossip_types::{NodeId, Side};
 
 use super::Swim;
-use crate::Membership;
 
 pub(super) const WAITING: u8 = 17;
 pub(super) const TURN: u8 = 18;
@@ -60,7 +59,7 @@ impl Swim {
     /// Returns whether all running members have a vote, and are a majority. The next member can then
     /// get its vote from them.
     pub(super) fn is_ready_for_next_member(&self) -> bool {
-        let has_vote = |node| self.replacement.rollout.voter_since(node).is_some();
+        let has_vote = |node| self.replacement.voters.contains_key(node);
         let side = Side::new(self.live_members().count(), self.states.members.len());
         side.is_majority() && self.live_members().all(has_vote)
     }
@@ -70,7 +69,7 @@ impl Swim {
         let Some(next) = self.turns.queue.first().filter(|_| !self.turns.is_given) else {
             return;
         };
-        let is_first = !self.is_candidate() && self.live_members().min() == Some(&self.local);
+        let is_first = !self.stage.is_candidate() && self.live_members().min() == Some(&self.local);
         if is_first && self.is_ready_for_next_member() && holds!("candidates-take-turns") {
             let (next, mut w) = (next.clone(), Writer::new());
             w.byte(TURN);

@@ -37,10 +37,10 @@ pub enum UpdateError {
     /// The idle timeout is below one second ([`MIN_IDLE`]), so writes would expire immediately.
     #[error("idle timeout {0:?} is too short: the minimum is {MIN_IDLE:?}")]
     Idle(Duration),
-    /// This node is not a member: it is a read replica, or an autoscaled node that is not ready yet.
+    /// This node is not a member: it is a read replica, or a new node that is not ready yet.
     #[error(
-        "this node is a read replica, or an autoscaled node that is not ready yet; write to a \
-         member of the cluster instead"
+        "this node is a read replica, or a new node that is still loading the data; write to a \
+         member of the cluster, or wait until this node is ready"
     )]
     ReadOnly,
     /// The store that runs this replica has stopped. The replica itself never returns this.

@@ -245,6 +245,10 @@ impl Network {
         }
     }
 
+    pub(super) fn is_connected(&self, id: PortId, peer: &NodeId) -> bool {
+        (self.ports.get(&id)).is_some_and(|port| port.links.contains_key(peer))
+    }
+
     pub(super) fn is_closed(&self, id: PortId) -> bool {
         self.ports.get(&id).is_none_or(|port| port.closed)
     }

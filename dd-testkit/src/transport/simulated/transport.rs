@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, TransportStats};
+use dd_gossip::{
+    AddressError, NodeId, SeedCheck, SendError, Transport, TransportEvent, TransportStats,
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -174,6 +176,15 @@ impl Transport for SlowTransport {
             Ok(node) if self.backoffs.is_paused(&node) => Ok(()),
             _ => self.inner.seed(address),
         }
+    }
+
+    fn poll_seed_check(&mut self, _: &mut Context<'_>) -> Poll<Option<Vec<SeedCheck>>> {
+        let check = |seed: &String| {
+            let answers =
+                |node: &NodeId| node == self.inner.node() || self.queues.contains_key(node);
+            SeedCheck::of_one(seed, seed.parse().ok().filter(answers))
+        };
+        Poll::Ready(Some(self.seeds.iter().map(check).collect()))
     }
 
     fn forget_seeds(&mut self) {

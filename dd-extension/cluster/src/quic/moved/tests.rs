@@ -1,7 +1,8 @@
-use dd_gossip::{BootstrapQuorum, MemberState, SwimTiming};
+use dd_gossip::MemberState;
 use tokio::time::Instant;
 
 use super::*;
+use crate::quic::members::SwimSettings;
 
 const NEVER: u64 = 1000;
 
@@ -45,14 +46,7 @@ fn found_at(seeds: &str) -> Members {
     Members::Found {
         seeds: seeds.split_terminator(", ").map(str::to_owned).collect(),
         advertise: "new a".to_owned(),
-        timing: SwimTiming::default(),
-        removal_grace: Duration::MAX,
-        is_disposable: false,
-        is_autoscaled: false,
-        idle_timeout: Duration::ZERO,
-        quorum: BootstrapQuorum::Majority,
-        nodes: Some(2),
-        together: true,
+        settings: SwimSettings::default(),
         region: None,
     }
 }

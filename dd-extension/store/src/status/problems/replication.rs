@@ -66,9 +66,8 @@ impl Diagnosis<'_> {
             let text = "this node has not joined a cluster, so it is not ready".to_owned();
             let remedy = match &status.transport_health.bootstrap_obstacle {
                 Some(obstacle) => format!("It can't bootstrap a new one, because {obstacle}"),
-                None if status.is_autoscaled => {
-                    "It is looking for its members again. If none is left, it \
-                    bootstraps a new cluster once the minimum number of nodes is running"
+                None if status.expected_nodes.is_some() => {
+                    "It is looking for a member at its seeds. Check that they are running"
                         .to_owned()
                 }
                 None => "It waits for a member of the cluster. Check that its seeds are running. \
