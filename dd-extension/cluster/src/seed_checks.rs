@@ -8,6 +8,7 @@ use std::time::Duration;
 use dd_gossip::{Membership, NodeId, Time, Transport};
 use tokio::time::{Instant, Sleep, sleep_until};
 
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an obstacle must last before it is logged, and how often that is repeated.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// How long after its start a node expects its seeds to list it. DNS caches answers for up to 30 s.
@@ -18,6 +19,8 @@ pub(crate) struct SeedChecks {
     /// The membership service's time zero.
     started: Instant,
     checked_at: Instant,
+    /// The shortest pause before the next check, so that no service can make us spin.
+    min_interval: Duration,
     timer: Option<Pin<Box<Sleep>>>,
     logged_at: Instant,
     /// What the latest check has found to prevent a bootstrap, with the remedy.
@@ -31,6 +34,7 @@ impl SeedChecks {
         Self {
             started,
             checked_at: started,
+            min_interval: Duration::ZERO,
             timer: None,
             logged_at: started,
             obstacle: None,
@@ -49,7 +53,7 @@ impl SeedChecks {
         let Some(interval) = membership.state().seed_check_interval else {
             return Poll::Pending;
         };
-        let due = self.checked_at + interval;
+        let due = self.checked_at + interval.max(self.min_interval);
         if Instant::now() < due {
             let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
             if timer.deadline() != due {
@@ -59,6 +63,7 @@ impl SeedChecks {
         }
         let seeds = ready!(transport.poll_seed_check(cx));
         self.checked_at = Instant::now();
+        self.min_interval = MIN_INTERVAL;
         let now = Time::from_start(self.checked_at - self.started);
         self.obstacle = membership.handle_seed_check(now, seeds.as_deref());
         let is_missing = membership.state().is_missing_from_seeds;

@@ -108,6 +108,11 @@ impl Members {
         matches!(self, Self::Found { settings, .. } if settings.may_bootstrap)
     }
 
+    /// Returns whether this node can search for a cluster as a candidate.
+    pub(super) fn has_seeds(&self) -> bool {
+        matches!(self, Self::Found { seeds, .. } if !seeds.is_empty())
+    }
+
     /// Starts dialling on `transport`, and creates the matching membership protocol.
     pub(super) fn start(
         &self,

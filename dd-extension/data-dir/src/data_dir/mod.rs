@@ -18,6 +18,7 @@ use crate::files::DataDirFiles;
 
 mod copy_marker;
 mod incomplete;
+mod loading_marker;
 mod notes;
 
 /// The file that a process locks while it uses the directory.
@@ -123,11 +124,6 @@ impl DataDir {
     #[cfg(not(unix))]
     fn owns_lock_file(&self) -> Result<bool, FolderError> {
         Ok(true)
-    }
-
-    /// Returns whether the directory has a store file.
-    pub fn has_data(&self) -> Result<bool, FolderError> {
-        Ok(!store_files(&self.path)?.is_empty())
     }
 
     /// Returns the last known members, or an empty list if the node has never been a member.

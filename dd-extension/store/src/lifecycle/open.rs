@@ -18,6 +18,14 @@ pub(super) struct LoadedFiles {
     pub(super) was_copied: bool,
 }
 
+impl LoadedFiles {
+    /// Returns whether there was no data file, or one has been set aside as damaged.
+    pub(super) fn has_lost_data(&self) -> bool {
+        let is_set_aside = |notice| matches!(notice, &DiskNotice::SetAside { .. });
+        self.opened.restored.is_none() || self.opened.notices.iter().any(is_set_aside)
+    }
+}
+
 /// Opens and loads the store files in the data directory.
 pub(super) async fn open(
     cluster: &ClusterNode,

@@ -144,7 +144,7 @@ impl Swim {
         let Some(nodes) = self.nodes.filter(|_| !self.seeds.by_address.is_empty()) else {
             return false;
         };
-        if self.seeds.named().any(|node| *node == self.local) && holds!("named-node-stays") {
+        if self.seeds.named.contains(&self.local) && holds!("named-node-stays") {
             return false;
         }
         let members = self.seeds.named().filter(|it| self.roster.has_member(it));
