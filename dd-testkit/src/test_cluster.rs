@@ -98,8 +98,10 @@ impl<C: NodeLauncher> TestCluster<C> {
 
     /// Prepares a cluster that behaves like a deployment:
     ///
-    /// * The nodes start together and find each other, as with `Cluster::join_or_bootstrap`. Others
-    ///   can [join](Self::join) later, and members can leave or be removed.
+    /// * The nodes join, bootstrap and stop by the rules of `DistributedData::run_until`. The
+    ///   [initial nodes](TestClusterBuilder::nodes) are the seeds and the minimum size, so they stay
+    ///   members when they stop. Those that [join](Self::join) later leave.
+    /// * A new node refuses writes until it has loaded the data and is ready.
     /// * Frames take time to arrive.
     /// * Partitions and crashes are silent, so the nodes take several seconds to detect them.
     /// * A [crash](Self::crash) is like `kill -9`: the node writes nothing more to its disk.
@@ -204,10 +206,19 @@ impl<C: NodeLauncher> TestCluster<C> {
     }
 
     /// Adds the new node `name` to a [realistic](Self::realistic) cluster, and waits until it has
-    /// joined and started its store.
+    /// found the cluster and started its store. It then loads the data, and only becomes a member and
+    /// accepts writes after that: wait for `Store::ready` or [`converged`](Self::converged).
     ///
-    /// To take a node out, call `leave` on its [cluster handle](Self::cluster), and then
+    /// Its seeds are the initial nodes, and the other running nodes if none of those is running. No
+    /// seed leads to the new node, so it leaves when it [stops](Self::stop). Without a data
+    /// directory, its status reports the problem `not_in_seeds` after a while.
+    ///
+    /// To take an initial node out, call `leave` on its [cluster handle](Self::cluster), and then
     /// [`stop`](Self::stop).
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is only one initial node, because that admits no node beyond its seeds.
     pub async fn join(&mut self, name: &str) {
         let node = parse_name(name);
         assert!(
@@ -215,6 +226,10 @@ impl<C: NodeLauncher> TestCluster<C> {
             "node {name} already exists: call `restart`"
         );
         self.network.links_for("join").add_node(&node);
+        assert!(
+            self.size > 1,
+            "a single node admits no node beyond its seeds: start with at least two"
+        );
         self.members.push(node);
         for other in self.isolated.clone() {
             self.cut(name, other.as_str());
@@ -240,10 +255,14 @@ impl<C: NodeLauncher> TestCluster<C> {
     /// Stops the node `name` gracefully, if it is running. It deletes its owned keys and sends its
     /// latest writes to the nodes that it can reach.
     ///
-    /// In a [realistic](Self::realistic) cluster, it may wait in vain for a peer whose failure it
-    /// has not detected. `DistributedData::stop` returns `StopError::TimedOut` in that case. Here,
-    /// that error is logged and does not fail the test, unless the node
-    /// [leaves on stop](TestClusterBuilder::leave_on_stop).
+    /// An initial node stays a member. One that has [joined](Self::join) later hands its data to a
+    /// majority and leaves. With a data directory, it stays a member if that fails.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `DistributedData::stop` fails, as it does if the node has no data directory and
+    /// reaches no member that takes its writes. If the test expects that loss, call
+    /// [`try_stop`](Self::try_stop) or [`crash`](Self::crash).
     pub async fn stop(&mut self, name: &str) {
         if let Err(error) = self.try_stop(name).await {
             panic!("node {name} failed to stop: {error}");
@@ -272,13 +291,14 @@ impl<C: NodeLauncher> TestCluster<C> {
     /// Starts the node `name` again, after [stopping](Self::stop) it if it is running.
     ///
     /// The node starts empty, or from its data directory.
-    /// Call [`converged`](Self::converged) to wait until it has caught up.
+    /// Call [`converged`](Self::converged) to wait until it has caught up. An empty node only does
+    /// so once it reaches a member with the data, or all members.
     ///
     /// # Panics
     ///
-    /// Panics if the node has not joined after two minutes. In a [realistic](Self::realistic)
-    /// cluster, a node without data has to reach a member, or start
-    /// [together](Self::restart_together) with a majority.
+    /// Panics if the stop fails, or if the node has not found its cluster after two minutes. In a
+    /// [realistic](Self::realistic) cluster, an empty node has to reach a member, or start
+    /// [together](Self::restart_together) with all initial nodes.
     pub async fn restart(&mut self, name: &str) {
         self.restart_together(&[name]).await;
     }
@@ -302,8 +322,8 @@ impl<C: NodeLauncher> TestCluster<C> {
         let data = self.data.as_ref().map(|folder| folder.join(node.as_str()));
         let id = "test".parse().expect("the cluster name is valid");
         let with_address = |node: &NodeId| (node.clone(), node.to_string());
-        let peers = self.members[..self.size].iter().map(with_address).collect();
-        let (transport, mode) = self.network.attach(&node, &self.members);
+        let peers = self.seeds_of(&node).map(with_address).collect();
+        let (transport, mode) = self.network.attach(&node);
         let launch = self
             .config
             .launch(id, node.clone(), peers, transport, data.as_deref(), mode);
@@ -312,9 +332,20 @@ impl<C: NodeLauncher> TestCluster<C> {
             Ok(Err(error)) => panic!("node {node} failed to start: {error}"),
             Err(_) => panic!(
                 "node {node} did not join within {WAIT_TIMEOUT:?}: let it reach a member, or start \
-                 a majority with `restart_together`"
+                 all initial nodes with `restart_together`"
             ),
         }
+    }
+
+    /// Returns the seeds or static peers of `node`.
+    fn seeds_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+        let (initial, added) = self.members.split_at(self.size);
+        // An operator who has replaced all initial nodes gives a new node other seeds.
+        let needs_more =
+            added.contains(node) && !initial.iter().any(|it| self.running.contains_key(it));
+        initial
+            .iter()
+            .chain(self.running.keys().filter(move |_| needs_more))
     }
 
     /// Waits until all running nodes that can reach each other are ready and hold the same data.

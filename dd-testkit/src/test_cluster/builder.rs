@@ -30,8 +30,8 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
         }
     }
 
-    /// Sets the initial nodes. Default: `a`, `b` and `c`. Every node is configured with their
-    /// number, as with `ClusterConfig::nodes`.
+    /// Sets the initial nodes. Default: `a`, `b` and `c`. They are every node's seeds, and their
+    /// number is the minimum size of the cluster, as with `ClusterConfig::nodes`.
     ///
     /// # Panics
     ///
@@ -62,11 +62,12 @@ impl<C: NodeLauncher> TestClusterBuilder<C> {
         self
     }
 
-    /// Starts all nodes together, and returns as soon as each has joined and started its store.
+    /// Starts all nodes together, and returns as soon as each has found the cluster and started its
+    /// store.
     ///
-    /// As in production, the stores may not be ready or have their votes yet. Start your service
-    /// now to test its startup, or first wait until the cluster has
-    /// [converged](TestCluster::converged).
+    /// As under `DistributedData::run_until`, the stores may not be ready, accept writes or have
+    /// their votes yet. Start your service now to test its startup, or first wait until the cluster
+    /// has [converged](TestCluster::converged).
     ///
     /// # Panics
     ///

@@ -42,23 +42,10 @@ impl Network {
     }
 
     /// Returns the transport and the mode for a new process of `node`.
-    pub(super) fn attach(
-        &self,
-        node: &NodeId,
-        members: &[NodeId],
-    ) -> (Box<dyn Transport>, LaunchMode) {
+    pub(super) fn attach(&self, node: &NodeId) -> (Box<dyn Transport>, LaunchMode) {
         match self {
             Self::Instant(memory) => (Box::new(memory.transport(node.clone())), LaunchMode::Static),
-            Self::Realistic { links, mode, .. } => {
-                let mut transport = links.transport(node);
-                // Nodes that joined later are seeds too, because all initial ones may have left.
-                for member in members {
-                    transport
-                        .seed(member.as_str())
-                        .expect("a name is an address");
-                }
-                (transport, *mode)
-            }
+            Self::Realistic { links, mode, .. } => (links.transport(node), *mode),
         }
     }
 
