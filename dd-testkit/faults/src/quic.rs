@@ -10,7 +10,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, TransportStats};
+use dd_gossip::{
+    AddressError, Medium, NodeId, SeedCheck, SendError, Transport, TransportEvent, TransportStats,
+};
 use dd_testkit::LinkEvent;
 use dd_transport_quic::{Identity, PacketLink, QuicConfig, QuicTransport};
 use parking_lot::Mutex;
@@ -167,6 +169,15 @@ impl Transport for Observed {
     fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.with(|it| it.poll_closed(cx))
             .unwrap_or(Poll::Ready(()))
+    }
+
+    fn poll_seed_check(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<SeedCheck>>> {
+        self.with(|it| it.poll_seed_check(cx))
+            .unwrap_or(Poll::Pending)
+    }
+
+    fn medium(&self) -> Medium {
+        self.with(|it| it.medium()).unwrap_or_default()
     }
 
     fn redial(&mut self) {

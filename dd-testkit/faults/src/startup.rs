@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use dd_store::types::Context;
-
 use crate::checks::Excuse;
 use crate::nemesis::IDLE_TIMEOUT;
 use crate::process::Process;
-use crate::settings::Deployment;
 use crate::world::World;
 
 /// Time in which a node that has its data becomes ready next to a majority.
@@ -105,38 +102,7 @@ impl World {
             }
             let context = store.by_bytes().context();
             let missing = self.converged.borrow().difference(&context);
-            let excuse = self.lack_of_source(node, &context);
-            self.expect_unless(excuse, missing.is_empty(), TOO_EARLY, (node, missing.len()));
-        }
-    }
-
-    /// Returns an excuse if `node` only reaches nodes that started empty, and they are a majority
-    /// by number, could replace all disposable nodes, or have restarted while loading.
-    /// `docs/failures.md` describes these cases.
-    fn lack_of_source(&self, node: usize, context: &Context) -> Option<Excuse> {
-        let running = self.running_nodes();
-        let members = self.size + running.iter().filter(|it| **it >= self.size).count();
-        let (near, far): (Vec<_>, Vec<_>) = (0..self.machines.len())
-            .partition(|other| !self.stayed_apart(node, *other, self.now()));
-        let has_data = |other: &usize| self.machines[*other].has_data.get();
-        if near.iter().any(has_data) || !far.iter().any(has_data) {
-            None
-        } else if near.len() > members / 2 {
-            Some("empty nodes are cut off together, and are a majority")
-        } else if self.settings.deployment == Deployment::Disposable && near.len() >= self.size {
-            Some("empty nodes are cut off together, and could replace all disposable ones")
-        } else {
-            let loads: Vec<Context> = near
-                .iter()
-                .filter_map(|it| self.machines[*it].partial_load.borrow().clone())
-                .collect();
-            let has_part = loads
-                .iter()
-                .any(|it| it.origins() > 0 && it.is_subset(context));
-            // These count the other members as down, so they catch up from each other.
-            let have_all_restarted = near.len() > 1 && loads.len() == near.len();
-            (has_part || have_all_restarted)
-                .then_some("a cut-off node restarted before its disk had all data")
+            self.expect(missing.is_empty(), TOO_EARLY, (node, missing.len()));
         }
     }
 }

@@ -36,7 +36,7 @@ pub enum Launch {
     Member,
     /// Like `Member`, with `--join-only`.
     JoinOnly,
-    /// With only `--bootstrap`. For sealing, each second counts as a minute.
+    /// Without seeds, so that it creates a cluster. For sealing, each second counts as a minute.
     Alone,
     /// Like `Alone`, but the day for which sealing waits for other members also takes a second.
     AloneForDays,

@@ -53,15 +53,6 @@ const BYTES_PER_SEC: u64 = 20_000_000;
 /// Interval at which the harness looks at the pods.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The setting with which new pods start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scaling {
-    /// `ClusterConfig::autoscale`.
-    Autoscale,
-    /// Only `ClusterConfig::leave_on_stop`.
-    LeaveOnStop,
-}
-
 /// The pods of one run. Clones share them. Pods are numbered in the order of their starts.
 #[derive(Clone)]
 pub struct Fleet(Rc<FleetState>);
@@ -72,7 +63,6 @@ pub struct FleetState {
     network: SimulatedNetwork,
     dns: Dns,
     starved: Starved,
-    scaling: Cell<Scaling>,
     /// How long a removed member may return.
     removal_grace: Cell<Duration>,
     /// Every process so far. Dropping a killed one would run its destructors.
@@ -104,12 +94,8 @@ impl Fleet {
     /// # Errors
     ///
     /// Returns the report as an error if a promise was violated, or anything panicked.
-    pub fn run_seed(
-        seed: u64,
-        scaling: Scaling,
-        skipped: &BTreeSet<usize>,
-    ) -> Result<Report, Report> {
-        Self::run(seed, scaling, async |fleet| {
+    pub fn run_seed(seed: u64, skipped: &BTreeSet<usize>) -> Result<Report, Report> {
+        Self::run(seed, async |fleet| {
             fleet.deploy().await;
             fleet.take_steps(skipped).await;
         })
@@ -120,18 +106,14 @@ impl Fleet {
     /// # Errors
     ///
     /// Returns the report as an error if a promise was violated, or anything panicked.
-    pub fn run(
-        seed: u64,
-        scaling: Scaling,
-        script: impl AsyncFnOnce(&Self),
-    ) -> Result<Report, Report> {
+    pub fn run(seed: u64, script: impl AsyncFnOnce(&Self)) -> Result<Report, Report> {
         let script = |fleet| Box::pin(async move { script(&fleet).await }) as Pin<Box<_>>;
-        Self::run_boxed(seed, scaling, Box::new(script))
+        Self::run_boxed(seed, Box::new(script))
     }
 
-    fn run_boxed(seed: u64, scaling: Scaling, script: Script<'_>) -> Result<Report, Report> {
+    fn run_boxed(seed: u64, script: Script<'_>) -> Result<Report, Report> {
         let play = async {
-            let fleet = Self::new(seed, scaling);
+            let fleet = Self::new(seed);
             script(fleet.clone()).await;
             fleet.recover().await;
             let journal = &fleet.journal;
@@ -146,13 +128,13 @@ impl Fleet {
         )
     }
 
-    fn new(seed: u64, scaling: Scaling) -> Self {
+    fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let latency = Duration::from_millis([1, 1, 5, 15][rng.below(4)]);
         let network = SimulatedNetwork::new(Vec::new(), latency, BYTES_PER_SEC, Rng::new(!seed));
         spawn_local(network.clone().maintain_connections());
         let journal = Journal::new(seed);
-        journal.log(format!("{scaling:?}, latency {latency:?}"));
+        journal.log(format!("latency {latency:?}"));
         for checks in [pods::CHECKS, service::CHECKS, recovery::CHECKS] {
             journal.declare(CLUSTER, checks);
         }
@@ -161,7 +143,6 @@ impl Fleet {
             network,
             dns: Dns::default(),
             starved: Starved::default(),
-            scaling: Cell::new(scaling),
             removal_grace: Cell::new(Duration::from_secs(600)),
             pods: RefCell::default(),
             cut: RefCell::default(),
@@ -185,12 +166,6 @@ impl Fleet {
         assert!(self.all_serve_within(30).await, "no cluster has formed");
         self.write_ballast(&self.pod(first[0])).await;
         self.wait(5).await;
-    }
-
-    /// Sets the setting with which pods start from now on.
-    pub fn set_scaling(&self, scaling: Scaling) {
-        self.journal.log(format!("new pods get {scaling:?}"));
-        self.scaling.set(scaling);
     }
 
     /// Sets the grace period of the pods that start from now on.

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use dd_gossip::{NodeId, SwimTiming};
 use dd_store::types::{Context, ReplicaId};
-use dd_store::{Cluster, DistributedData, Readiness, SimulatedNode, Store, StoreConfig};
+use dd_store::{
+    Cluster, DistributedData, Readiness, SimulatedNode, Store, StoreConfig, start_loading,
+};
 use dd_test_host::SimHost;
 use dd_testkit::FaultyDisk;
 use tokio::sync::Notify;
@@ -17,7 +19,7 @@ use tokio::time::sleep;
 
 use super::dns::SERVICE;
 use super::transport::PodTransport;
-use super::{Fleet, NODES, Scaling};
+use super::{Fleet, NODES};
 use crate::checks::PAUSED;
 use crate::host::new_host;
 
@@ -64,7 +66,6 @@ pub(super) enum Phase {
 pub(super) struct Pod {
     pub(super) number: usize,
     pub(super) name: NodeId,
-    pub(super) is_autoscaled: bool,
     pub(super) host: Arc<SimHost>,
     pub(super) phase: Cell<Phase>,
     /// Set once the pod has found its cluster.
@@ -196,7 +197,6 @@ impl Fleet {
         let pod = Rc::new(Pod {
             number: self.pods.borrow().len(),
             name,
-            is_autoscaled: self.scaling.get() == Scaling::Autoscale,
             host: new_host(self.now(), seed, FaultyDisk::new()),
             phase: Cell::new(Phase::Running),
             node: OnceCell::new(),
@@ -227,9 +227,7 @@ impl Fleet {
             data: None,
             timing: SwimTiming::default(),
             removal_grace: self.removal_grace.get(),
-            is_disposable: true,
-            leaves_on_stop: true,
-            is_autoscaled: pod.is_autoscaled,
+            bootstrap_until: None,
             region: None,
         };
         let transport = Box::new(PodTransport::new(self, pod));
@@ -240,7 +238,7 @@ impl Fleet {
             cluster = Cluster::join_simulated(id, settings, transport) => cluster,
         };
         let (cluster, data) = (cluster.expect("the pod joins"), DistributedData::new());
-        let store = data.start(&cluster, StoreConfig::default()).await;
+        let store = start_loading(&data, &cluster, StoreConfig::default()).await;
         let store = store.expect("the store starts");
         let node = pod.node.get_or_init(|| Node {
             first_replica: store.status().expect("the store runs").replica.replica,

@@ -248,9 +248,9 @@ impl Fleet {
         (self.journal).expect_unless(excuse, led_at >= since, NO_LEADER, example);
     }
 
-    /// Checks that `pod`, which lacks the data, has created no event if it is autoscaled.
+    /// Checks that `pod`, which lacks the data, has created no event.
     pub(super) fn check_loading(&self, pod: &Pod) {
-        if pod.is_autoscaled && !pod.has_served.get() {
+        if !pod.has_served.get() {
             let excuse = self.loss_of_all_data(self.history.ballast_at.get());
             let is_clean = pod.own_events().is_empty();
             (self.journal).expect_unless(excuse, is_clean, WROTE_WHILE_LOADING, pod.number);

@@ -144,19 +144,17 @@ impl Transport for PodTransport {
         }
     }
 
-    fn poll_seed_check(&mut self, _: &mut Context<'_>) -> Poll<SeedCheck> {
+    fn poll_seed_check(&mut self, _: &mut Context<'_>) -> Poll<Option<Vec<SeedCheck>>> {
         let listed = self.dns.resolve();
-        let is_silent = |pod: &&NodeId| **pod != self.pod && !self.connected.contains(pod);
-        let mut silent = Vec::from_iter(listed.iter().filter(is_silent).map(NodeId::to_string));
-        silent.extend(listed.is_empty().then(|| SERVICE.to_owned()));
-        let lists_this_node = listed.contains(&self.pod);
-        let has_failed_lookup = listed.is_empty();
+        let answers = |pod: &NodeId| *pod == self.pod || self.connected.contains(pod);
+        let (nodes, silent): (Vec<_>, Vec<_>) = listed.iter().cloned().partition(answers);
+        let mut check = SeedCheck::of_one(SERVICE, None);
+        if !listed.is_empty() {
+            check.nodes = nodes;
+            check.silent = silent.iter().map(NodeId::to_string).collect();
+        }
         self.dial(listed);
-        Poll::Ready(SeedCheck {
-            silent,
-            has_failed_lookup,
-            lists_this_node,
-        })
+        Poll::Ready(Some(vec![check]))
     }
 
     fn close(&mut self) {

@@ -48,24 +48,21 @@ fn new_nodes_that_are_cut_off_together_do_not_serve_an_empty_store() {
     );
 }
 
-/// Swarm seed 27074545. The new nodes can't tell this from the loss of all old pods.
+/// The new nodes are as many as the minimum size, but that is no reason to give up on the data.
 #[test]
-fn new_nodes_only_start_without_data_if_they_can_replace_all_disposable_members() {
-    for (deployment, size, starts) in [
-        (Deployment::Disposable, 2, true),
-        (Deployment::Disposable, 3, false),
-        (Deployment::Volumes, 2, false),
-    ] {
-        let scenario = Scenario::new(size).deployment(deployment);
-        scenario.run(async |cluster| {
-            cluster.call(0, "SET price 7").await;
-            cluster.settle().await;
-            join_and_split(cluster, size, 0).await;
-            assert_eq!(cluster.is_ready(size), starts, "{deployment:?}, {size}");
-            cluster.heal();
-            cluster.settle().await;
-            assert_eq!(cluster.call(size, "GET price").await.text(), "7");
-        });
+fn new_nodes_that_could_replace_all_members_wait_for_their_data() {
+    for deployment in [Deployment::Group, Deployment::Volumes] {
+        Scenario::new(2)
+            .deployment(deployment)
+            .run(async |cluster| {
+                cluster.call(0, "SET price 7").await;
+                cluster.settle().await;
+                join_and_split(cluster, 2, 0).await;
+                assert!(!cluster.is_ready(2), "{deployment:?}");
+                cluster.heal();
+                cluster.settle().await;
+                assert_eq!(cluster.call(2, "GET price").await.text(), "7");
+            });
     }
 }
 

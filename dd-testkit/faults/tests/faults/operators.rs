@@ -219,13 +219,13 @@ fn the_last_node_to_leave_keeps_its_writes_if_it_starts_late() {
     Scenario::new(3).run(async |cluster| {
         fill(cluster, 2, "old").await;
         for node in 0..2 {
-            cluster.leave_on_stop(node).await;
+            cluster.force_leave(node).await;
             cluster.wait(2).await;
         }
         cluster.call(2, "INCR last:0").await;
         let confirm = async |store: &Store| store.confirmed(Consistency::majority()).await;
         assert_eq!(cluster.with_store(2, confirm).await, Ok(()));
-        cluster.leave_on_stop(2).await;
+        cluster.force_leave(2).await;
         (0..2).for_each(|node| cluster.start(node));
         cluster.wait(SEAL_SECS).await;
         cluster.start(2);

@@ -38,7 +38,7 @@ fn seeds_pass_in_every_deployment() {
         "deployment Volumes",
         "deployment StaticList",
         "deployment Diskless",
-        "deployment Disposable",
+        "deployment Group",
         "runs with 2 nodes",
         "fault Storm CutReader",
         "fault Storm RestartReader",

@@ -97,7 +97,7 @@ impl Nemesis {
         let mut plan = Rng::new(seed);
         sleep(REST_TIME).await;
         let profile = Profile::random(&mut plan, self.world.has_workload(READ_REPLICA));
-        if self.world.settings.deployment == Deployment::Disposable && plan.chance(30) {
+        if self.world.settings.deployment == Deployment::Group && plan.chance(30) {
             self.announce(format_args!("Rollout"), format!("n{}", self.world.size));
             self.world.start_joining(self.world.size);
             self.hold(REPLACEMENT_TIME).await;

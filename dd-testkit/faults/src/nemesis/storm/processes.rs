@@ -157,12 +157,6 @@ impl Nemesis {
             return self.stop(node).await;
         }
         let (unreplicated, hides_from) = self.unreplicated_from(node);
-        if world.settings.deployment == Deployment::Disposable
-            && !world.leaves_on_stop(node)
-            && let Some(process) = world.process(node)
-        {
-            process.force_leave().await;
-        }
         self.stop(node).await;
         self.discard_data(node, unreplicated, hides_from);
     }

@@ -8,11 +8,11 @@ mod seeds;
 
 use std::time::Duration;
 
-use dd_fault_test::{Fleet, Load, Report, Scaling};
+use dd_fault_test::{Fleet, Load, Report};
 
 /// Runs `script` on a fleet without pods.
 fn run_unstarted(seed: u64, script: impl AsyncFnOnce(&Fleet)) -> Report {
-    Fleet::run(seed, Scaling::Autoscale, script).unwrap_or_else(|report| panic!("{report}"))
+    Fleet::run(seed, script).unwrap_or_else(|report| panic!("{report}"))
 }
 
 /// Runs `script` on the pods 0, 1 and 2, which have some data.
@@ -80,21 +80,4 @@ fn rollouts_with_any_surge_go_unnoticed() {
             assert!(fleet.roll_out(surge, Load::Fast).await);
         });
     }
-}
-
-#[test]
-fn the_setting_can_be_turned_on_and_off_while_pods_load() {
-    let script = async |fleet: &Fleet| {
-        fleet.deploy().await;
-        for scaling in [Scaling::Autoscale, Scaling::LeaveOnStop] {
-            let loading = start_loading(fleet, 1).await;
-            fleet.set_scaling(scaling);
-            let old = [fleet.running()[0], loading[0]];
-            fleet.start(1, Load::Fast);
-            assert!(fleet.all_serve_within(30).await);
-            fleet.stop(&old);
-            assert!(fleet.roll_out(1, Load::Medium).await);
-        }
-    };
-    Fleet::run(1, Scaling::LeaveOnStop, script).unwrap_or_else(|report| panic!("{report}"));
 }

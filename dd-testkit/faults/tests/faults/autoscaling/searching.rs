@@ -1,6 +1,6 @@
 //! When pods bootstrap a cluster, and what they do once they have lost its members.
 
-use dd_fault_test::{Fleet, Load, Scaling};
+use dd_fault_test::{Fleet, Load};
 
 use super::{assert_none_serves, run, run_unstarted, start_loading, start_waiting};
 
@@ -70,18 +70,6 @@ fn a_new_cluster_never_has_fewer_members_than_the_minimum() {
 }
 
 #[test]
-fn pods_with_and_without_the_setting_bootstrap_together() {
-    for with in 1..=2 {
-        run_unstarted(1, async |fleet| {
-            fleet.start(with, Load::Fast);
-            fleet.set_scaling(Scaling::LeaveOnStop);
-            fleet.start(3 - with, Load::Fast);
-            assert!(fleet.all_serve_within(40).await);
-        });
-    }
-}
-
-#[test]
 fn loading_pods_start_a_new_cluster_if_all_members_die() {
     run(1, async |fleet| {
         let mut pods = start_loading(fleet, 3).await;
@@ -123,7 +111,7 @@ fn a_new_cluster_deletes_the_owned_keys_of_the_one_that_died() {
 #[test]
 fn a_new_cluster_deletes_the_owned_keys_that_a_loading_pod_has_left() {
     let skipped = [0, 3, 5, 6].into();
-    Fleet::run_seed(5272, Scaling::Autoscale, &skipped).unwrap_or_else(|report| panic!("{report}"));
+    Fleet::run_seed(5272, &skipped).unwrap_or_else(|report| panic!("{report}"));
 }
 
 #[test]

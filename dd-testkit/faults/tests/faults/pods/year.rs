@@ -214,7 +214,6 @@ fn run_for_days(has_disk: bool) {
     let days: usize = std::env::var("POD_DAYS").map_or(30, |it| it.parse().expect("a number"));
     let mut template = Template {
         has_disk,
-        is_disposable: true,
         ..Template::default()
     };
     template.timing.remove_after = DAY;
