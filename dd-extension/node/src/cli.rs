@@ -18,7 +18,7 @@ Examples:
 
   # One of three nodes in production
   dd-node --node n1 --cluster shop --secret-file cluster-secret \\
-      --nodes 3 --bootstrap-with-all --seed n1:7400,n2:7400,n3:7400 \\
+      --nodes 3 --seed n1:7400,n2:7400,n3:7400 \\
       --listen '[::]:7400' --redis '[::]:6379' \\
       --redis-password-file password --data /var/lib/dd-node
 
@@ -28,11 +28,12 @@ Common options:
   --config FILE        Read options from a TOML file
   --node NAME          This node's name
   --secret-file FILE   The secret that all nodes share
-  --nodes COUNT        Number of nodes in the cluster
+  --nodes COUNT        Minimum number of nodes in the cluster
   --seed HOST:PORT     Addresses of the nodes
   --listen ADDRESS     UDP address for other nodes
   --redis ADDRESS      TCP address for Redis clients
   --data DIR           Keep the data on disk
+  --in-memory          Keep the data only in memory
   --max-memory SIZE    Limit on the stored data, such as 4GB
   --metrics ADDRESS    TCP address for metrics and health probes
 
@@ -55,9 +56,11 @@ override variables, and variables override the file. To give several values, sep
 commas in a variable, or use a list in the file.
 
 The node stops on SIGTERM, SIGINT, the `quit` command, or the end of standard input, after \
-handing its writes over to other nodes. If standard input is /dev/null or closed at startup, as \
-in a container, the node runs until it receives a signal. Use --serve or --until-input-ends to \
-choose either behaviour for any input.
+handing its writes over to other nodes. It exits with 1 if those may be lost. A node that the \
+cluster does not need, and that no seed names, also leaves the cluster.
+
+If standard input is /dev/null or closed at startup, as in a container, the node runs until it \
+receives a signal. Use --serve or --until-input-ends to choose either behaviour for any input.
 
 SIGHUP stops the node if standard input is a terminal. Otherwise it reloads certificates, \
 passwords, users, tokens and the --config file, like `dd-node renew`.

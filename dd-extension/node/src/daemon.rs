@@ -1,16 +1,17 @@
-//! Runs a node from start to shutdown: joins the cluster, starts the store and its servers, and
-//! executes commands until the node is told to stop.
+//! Runs a node from start to shutdown: joins the cluster, and then runs its servers and line
+//! commands as the service of [`run_with`], which starts and stops the store as for any program.
 
-use std::fs::File;
-use std::io::BufReader;
+use std::cell::RefCell;
+use std::future::poll_fn;
+#[cfg(unix)]
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
-use dd_lines::{LineError, TextLines};
 use dd_store::{
     Cluster, ClusterConfig, DistributedData, Durability, Enrolment, EnrolmentOptions, Identity,
-    JoinError, StoreConfig,
+    JoinError, Stopping, Store, StoreConfig, run_with,
 };
 use tokio::sync::watch;
 
@@ -21,7 +22,7 @@ use crate::config::reloaded::ReloadedFiles;
 use crate::config::secret_file::SecretFile;
 use crate::config::{check, eviction};
 use crate::console::input::{self, Input};
-use crate::console::interpreter::Interpreter;
+use crate::console::session::{Session, open_commands};
 #[cfg(unix)]
 use crate::control::{protocol::SOCKET, server::ControlServer};
 use crate::error::Failure;
@@ -43,9 +44,6 @@ const STARTING_MESSAGE: &str = "this node is starting and has not joined a clust
 /// Interval at which a refused copy checks whether it may start now.
 const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The line commands of `--file`.
-type CommandFile = TextLines<BufReader<File>>;
-
 /// Runs a node until it is told to stop.
 pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Failure> {
     open_files::raise_limit();
@@ -59,8 +57,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
     let config = checked_cluster_config(&args)?;
     check::review(&args, credentials.identity()?.as_ref())?;
     let ports = Ports::open(&args)?;
-    let data = args.data.clone();
-    let has_left = !args.rejoin && data.as_deref().is_some_and(leave_marker::exists);
+    let has_left = !args.rejoin && args.data.as_deref().is_some_and(leave_marker::exists);
     let reason = if has_left {
         leave_marker::WAITING_MESSAGE
     } else {
@@ -93,39 +90,57 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
             return Ok(());
         }
         never = startup::report_join(wait_reason) => never,
-        never = ports.reject_connections() => never,
+        never = poll_fn(|cx| ports.poll_reject(cx)) => match never {},
     };
-    let leave_on_stop = args.leave_on_stop;
-    let running = match start(args, files, &cluster, ports, enrolment, credentials).await {
-        Ok(running) => Arc::new(running),
-        Err(error) => {
-            abandon_start(&cluster).await;
-            return Err(error);
+    let settings = store_config(&args);
+    let hangups = stop.hangups();
+    let ports = RefCell::new(Some(ports));
+    let mut session = Session::new(file, input, ignores_eof);
+    // This outlives the service, so that probes and metrics are served until the store has stopped.
+    let mut running = None;
+    let service = async |cluster: Cluster, store: Store, stopping: Stopping| {
+        if let Some(folder) = &args.data {
+            leave_marker::remove(folder);
         }
+        let ports = ports.take().ok_or("the node has already started")?;
+        let node = start(args, files, cluster, store, ports, enrolment, credentials).await?;
+        let node = running.insert(Arc::new(node));
+        let _redis = CloseRedisOnDrop(node);
+        #[cfg(unix)]
+        let _control = control.inspect(|control| control.attach(node));
+        tokio::spawn(startup::report_catch_up(node.store.clone(), starting));
+        tokio::spawn(Running::watch_surroundings(Arc::downgrade(node)));
+        let served = tokio::select! {
+            biased;
+            // Some commands wait for other nodes, possibly forever, so a signal must interrupt them.
+            () = stopping => Ok(()),
+            served = session.run(node) => served,
+            () = node.exit_requested() => Ok(()),
+            never = node.renew_on_sighup(&hangups) => never,
+        };
+        node.stop_redis().await;
+        served
     };
-    if let Some(folder) = &data {
-        leave_marker::remove(folder);
+    let joined = async { Ok(cluster) };
+    tokio::select! {
+        biased;
+        result = run_with(&DD, stop.requested(), joined, settings, service) => result?,
+        // The service takes the ports once the data directory has been read.
+        never = poll_fn(|cx| match &*ports.borrow() {
+            Some(ports) => ports.poll_reject(cx),
+            None => Poll::Pending,
+        }) => match never {},
     }
-    #[cfg(unix)]
-    if let Some(control) = &control {
-        control.attach(&running);
-    }
-    tokio::spawn(startup::report_catch_up(running.store.clone(), starting));
-    tokio::spawn(Running::watch_surroundings(Arc::downgrade(&running)));
-    let served = run_commands(&running, file, input, ignores_eof, &mut stop).await;
-    running.stop_redis().await;
-    #[cfg(unix)]
-    drop(control);
-    if leave_on_stop {
-        cluster.leave().await;
-    }
-    DD.stop().await?;
-    served
+    session.into_result()
 }
 
-fn open_commands(path: &Path) -> Result<CommandFile, Failure> {
-    let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(TextLines::new(BufReader::new(file)))
+/// Turns Redis clients away if the service is dropped, as it is before the store was first ready.
+struct CloseRedisOnDrop<'a>(&'a Running);
+
+impl Drop for CloseRedisOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.close_redis();
+    }
 }
 
 /// What the node authenticates with. A node that has neither enrols when it joins.
@@ -168,52 +183,7 @@ fn checked_cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
     Ok(config)
 }
 
-/// Undoes a start that failed after the node had joined `cluster`.
-async fn abandon_start(cluster: &Cluster) {
-    // Leave, or the other nodes would wait for a member that never ran. A returning member does not
-    // leave, because its data directory may hold writes that the others are missing.
-    if !cluster.resumes() {
-        cluster.leave().await;
-    }
-    // The caller reports the original error, even if stopping fails too.
-    let _ = DD.stop().await;
-}
-
-/// Runs the commands of `file` and then those of `input`, until the node is told to stop.
-async fn run_commands(
-    running: &Arc<Running>,
-    file: Option<CommandFile>,
-    input: Input,
-    ignores_eof: bool,
-    stop: &mut Shutdown,
-) -> Result<(), Failure> {
-    let mut interpreter = Interpreter::new(Arc::clone(running));
-    let file = file.into_iter().flatten();
-    let hangups = stop.hangups();
-    let mut failed_lines = FailedLines::default();
-    let served = tokio::select! {
-        biased;
-        served = async {
-            if run_file(&mut interpreter, file, &mut failed_lines, stop).await? {
-                serve(&mut interpreter, input, ignores_eof, stop).await?;
-            }
-            Ok::<_, Failure>(())
-        } => served,
-        () = running.exit_requested() => Ok(()),
-        never = running.renew_on_sighup(&hangups) => never,
-    };
-    served.and(failed_lines.into_result())
-}
-
-/// Starts the store and its servers once the node has joined `cluster`.
-async fn start(
-    args: Args,
-    files: (ReloadedFiles, OptionsFile),
-    cluster: &Cluster,
-    ports: Ports,
-    enrolment: Option<EnrolmentServer>,
-    credentials: Credentials,
-) -> Result<Running, Failure> {
+fn store_config(args: &Args) -> StoreConfig {
     let mut config = match args.wan || args.region.is_some() {
         true => StoreConfig::wan(),
         false => StoreConfig::lan(),
@@ -226,11 +196,19 @@ async fn start(
     config.max_memory = memory::max_memory(args.max_memory);
     // `check::review` has logged the warnings.
     eviction::configure(&mut config, &args.evict, &args.cache);
-    let store = tokio::select! {
-        biased;
-        store = DD.start(cluster, config) => store?,
-        never = ports.reject_connections() => never,
-    };
+    config
+}
+
+/// Starts the servers of a node whose store has started, but may still be loading.
+async fn start(
+    args: Args,
+    files: (ReloadedFiles, OptionsFile),
+    cluster: Cluster,
+    store: Store,
+    ports: Ports,
+    enrolment: Option<EnrolmentServer>,
+    credentials: Credentials,
+) -> Result<Running, Failure> {
     let address = cluster.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());
     let (node, id) = (cluster.node(), cluster.id());
@@ -238,16 +216,15 @@ async fn start(
     if let Some(secret_file) = &credentials.secret_file {
         secret_file.report(&store);
     }
-    let servers = ports.serve(&args, cluster, &store).await?;
+    let servers = ports.serve(&args, &cluster, &store).await?;
     let publisher = store.clone();
     // The task exits when the store stops.
     tokio::spawn(async move { publisher.publish_profile().await });
     if let Some(enrolment) = &enrolment {
-        enrolment.attach(cluster);
+        enrolment.attach(&cluster);
         print_line(format!("enrolment {}", enrolment.service.local_addr())).await;
     }
     let enrolment = enrolment.map(|server| server.service);
-    let cluster = cluster.clone();
     Ok(Running::new(
         args,
         files,
@@ -305,8 +282,6 @@ async fn join(
             connect_read_replica(config, &waiting).await
         } else if args.nodes.is_some() {
             Cluster::join_or_bootstrap(config).await
-        } else if args.bootstrap {
-            Cluster::bootstrap(config).await
         } else {
             Cluster::join(config).await
         };
@@ -346,109 +321,6 @@ async fn connect_read_replica(
             done => return done,
         }
     }
-}
-
-/// The lines of `--file` that got an error response.
-#[derive(Default)]
-struct FailedLines {
-    count: usize,
-    /// The line number of the first failed line, starting at 1.
-    first: Option<usize>,
-}
-
-impl FailedLines {
-    fn into_result(self) -> Result<(), Failure> {
-        match (self.first, self.count) {
-            (None, _) => Ok(()),
-            (Some(first), 1) => Err(format!("line {first} of --file failed").into()),
-            (Some(first), count) => {
-                Err(format!("{count} lines of --file failed, starting with line {first}").into())
-            }
-        }
-    }
-}
-
-/// Runs the commands from `file`, and records the ones that fail in `failed`. Returns false if the
-/// node should stop.
-async fn run_file(
-    interpreter: &mut Interpreter,
-    file: impl Iterator<Item = Result<String, LineError>>,
-    failed: &mut FailedLines,
-    stop: &mut Shutdown,
-) -> Result<bool, Failure> {
-    for (number, line) in (1..).zip(file) {
-        let failures = interpreter.failures();
-        let keep_running = run_line(interpreter, line, stop).await?;
-        if interpreter.failures() > failures {
-            failed.count += 1;
-            failed.first.get_or_insert(number);
-        }
-        if !keep_running {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Runs the commands from `input`, until a command, a signal or the end of input stops the node.
-/// With `ignores_eof`, the end of input does not stop it.
-async fn serve(
-    interpreter: &mut Interpreter,
-    mut input: Input,
-    ignores_eof: bool,
-    stop: &mut Shutdown,
-) -> Result<(), Failure> {
-    loop {
-        let line = tokio::select! {
-            biased;
-            () = stop.requested() => return Ok(()),
-            line = input.line() => line,
-        };
-        let keep_running = match line {
-            Some(Err(error @ LineError::Io { .. })) if ignores_eof => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    %error,
-                    "failed to read standard input; the node keeps running"
-                );
-                true
-            }
-            Some(line) => run_line(interpreter, line, stop).await?,
-            None if ignores_eof => {
-                tracing::info!(
-                    target: LOG_TARGET, "standard input ended; the node keeps running until it receives a signal"
-                );
-                stop.requested().await;
-                false
-            }
-            None => false,
-        };
-        if !keep_running {
-            return Ok(());
-        }
-    }
-}
-
-/// Runs one command line and prints the response. Returns false if the node should stop.
-async fn run_line(
-    interpreter: &mut Interpreter,
-    line: Result<String, LineError>,
-    stop: &mut Shutdown,
-) -> Result<bool, Failure> {
-    let line = match line {
-        Ok(line) => line,
-        Err(error @ LineError::Io { .. }) => return Err(error.into()),
-        Err(error) => {
-            interpreter.reject(error.to_string()).await;
-            return Ok(true);
-        }
-    };
-    Ok(tokio::select! {
-        biased;
-        // Some commands wait for other nodes, possibly forever, so a signal must interrupt them.
-        () = stop.requested() => false,
-        keep_running = interpreter.execute(&line) => keep_running,
-    })
 }
 
 /// The enrolment service. Issues certificates to joining nodes, except for names of live members.

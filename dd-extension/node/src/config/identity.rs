@@ -66,6 +66,11 @@ impl IdentityArgs {
         self.enrol.is_some()
     }
 
+    /// Returns true if the node uses a development secret.
+    pub(crate) fn is_dev(&self) -> bool {
+        self.dev.is_some()
+    }
+
     /// Returns the files from which the identity is loaded.
     pub(crate) fn files(&self) -> impl Iterator<Item = (&PathBuf, Option<Credential>)> {
         let files = [&self.secret_file, &self.ca, &self.cert, &self.key];

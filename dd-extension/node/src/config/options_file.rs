@@ -1,8 +1,9 @@
 //! Reloads the `--config` file of a running node.
 //!
-//! Only a higher `max-memory` is applied, because a lower one, or other eviction rules, could delete
-//! keys on all nodes. Every other change is reported as needing a restart. Messages name options
-//! but not their values, which may be secrets.
+//! New seeds are applied, so that a single node can grow without a restart. So is a higher
+//! `max-memory`. A lower one, or other eviction rules, could delete keys on all nodes. Every other
+//! change is reported as needing a restart. Messages name options but not their values, which may
+//! be secrets.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,15 +11,16 @@ use std::fmt;
 use std::path::PathBuf;
 
 use clap::ArgMatches;
-use dd_store::Store;
+use dd_store::{Cluster, JoinError, Store};
 use parking_lot::Mutex;
 
 use super::options::Args;
-use super::{check, sources};
+use super::{check, cluster, sources};
 use crate::error::Failure;
 use crate::process::memory;
 
 const MAX_MEMORY: &str = "max-memory";
+const SEED: &str = "seed";
 
 /// The options that a node runs with, for comparison with its file.
 pub(crate) struct OptionsFile {
@@ -56,10 +58,14 @@ impl OptionsFile {
         }
     }
 
-    /// Reads the file as the next start would, and raises the memory limit of `store` if it has a
-    /// higher one. Applies nothing if the file has an error, or the new limit is above the available
-    /// memory.
-    pub(crate) async fn reload(&self, store: &Store) -> Result<ChangedOptions, Failure> {
+    /// Reads the file as the next start would, gives `cluster` its seeds, and raises the memory limit
+    /// of `store` if it has a higher one. Applies nothing if the file has an error, or the new limit
+    /// is above the available memory.
+    pub(crate) async fn reload(
+        &self,
+        cluster: &Cluster,
+        store: &Store,
+    ) -> Result<ChangedOptions, Failure> {
         // A pipe can only be read once.
         let Some(path) = self.path.as_ref().filter(|it| it.is_file() || !it.exists()) else {
             return Ok(ChangedOptions::default());
@@ -86,13 +92,32 @@ impl OptionsFile {
             && raise_limit(&args, store).map_err(invalid_now)?
         {
             applied.push(need_restart.remove(at));
-            let raised = values.into_iter().filter(|(name, _)| name == MAX_MEMORY);
-            self.in_effect.lock().extend(raised);
         }
+        if let Some(at) = need_restart.iter().position(|name| name == SEED)
+            && set_seeds(&args, cluster)?
+        {
+            applied.push(need_restart.remove(at));
+        }
+        let changed = values
+            .into_iter()
+            .filter(|(name, _)| applied.contains(name));
+        self.in_effect.lock().extend(changed);
         Ok(ChangedOptions {
             applied,
             need_restart,
         })
+    }
+}
+
+/// Returns true if `cluster` now has the seeds in `args`. A change between seeds and a static member
+/// list needs a restart.
+fn set_seeds(args: &Args, cluster: &Cluster) -> Result<bool, JoinError> {
+    if !args.peers.is_empty() {
+        return Ok(false);
+    }
+    match cluster.set_seeds(cluster::seeds(args)) {
+        Err(JoinError::SeedsNotUsed) => Ok(false),
+        result => result.map(|()| true),
     }
 }
 

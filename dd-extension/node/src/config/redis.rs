@@ -111,7 +111,7 @@ impl RedisArgs {
     ) -> Result<(), Failure> {
         match self.redis_primary {
             Some(_) if nodes.is_none() => Err(
-                "--redis-primary requires --nodes: pass it instead of --bootstrap or --peer".into(),
+                "--redis-primary requires --nodes: pass the number of nodes, and --seed instead of any --peer".into(),
             ),
             Some(address) if address.is_loopback() && !TcpAddress::One(listen).is_loopback() => {
                 Err(format!(

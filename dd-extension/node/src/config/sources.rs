@@ -16,6 +16,7 @@ use dd_options::variables::{PREFIX, inside_quotes, is_kubernetes_variable, parse
 use toml::{Table, Value};
 
 use super::options::Args;
+use super::removed;
 use crate::error::Failure;
 use crate::process::output::print_error;
 
@@ -23,6 +24,8 @@ use crate::process::output::print_error;
 pub(crate) const DEFAULT_CONFIG: &str = "/etc/dd-node/dd-node.toml";
 /// The option that names the config file.
 const CONFIG: &str = "config";
+const DATA: &str = "data";
+const IN_MEMORY: &str = "in-memory";
 
 /// The options from one source (environment or config file), keyed by long name.
 struct OptionSource {
@@ -51,21 +54,26 @@ pub(crate) fn matches(
         // The environment and the file configure a node, and a subcommand does not run one.
         return command.clone().try_get_matches_from(arguments);
     }
+    removed::check_arguments(arguments).map_err(|why| invalid(format_args!("{why}")))?;
     // Argument groups and value counts are only available after `build`.
     let mut built = command.clone();
     built.build();
     let built = &built;
-    let environment = from_environment(built, environment)?;
+    let mut environment = from_environment(built, environment)?;
     let file = given.get_raw(CONFIG).and_then(|mut file| file.next_back());
     let named = environment.values.get(CONFIG).and_then(|file| file.first());
     let file = file.map(Path::new).or(named.map(Path::new));
     let file = file.map(|file| from_file(built, file)).transpose()?;
+    if given.value_source(DATA) != Some(ValueSource::CommandLine) {
+        override_data_variable(&mut environment, file.as_ref());
+    }
 
     let mut taken: Vec<&Arg> = options(built)
         .filter(|arg| given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine))
         .collect();
     let mut all = arguments.to_vec();
     let (mut sources, mut secrets) = (Vec::new(), Vec::new());
+    let mut turned_off = Vec::new();
     for source in [Some(environment), file].into_iter().flatten() {
         let values = source.values.values().flatten();
         secrets.extend(values.filter(|it| may_be_secret(it)).cloned());
@@ -74,7 +82,12 @@ pub(crate) fn matches(
             let Some(arg) = option(built, name) else {
                 continue;
             };
-            if !taken.iter().any(|other| excludes(built, arg, other)) {
+            if is_flag(arg) && values.is_empty() {
+                // A flag that is off conflicts with nothing.
+                turned_off.push(arg);
+            } else if !turned_off.contains(&arg)
+                && !taken.iter().any(|other| excludes(built, arg, other))
+            {
                 let at = all.len().min(1);
                 all.splice(at..at, as_arguments(arg, name, values));
                 added.push(arg);
@@ -103,6 +116,18 @@ pub(crate) fn matches(
         );
         clap::Error::raw(error.kind(), text)
     })
+}
+
+/// Lets `in-memory` in the `environment` or the `file` override the variable for the data directory,
+/// which the container image always sets.
+fn override_data_variable(environment: &mut OptionSource, file: Option<&OptionSource>) {
+    let in_file = file.and_then(|file| file.values.get(IN_MEMORY));
+    let in_memory = environment.values.get(IN_MEMORY).or(in_file);
+    if in_memory.is_some_and(|on| !on.is_empty()) && environment.values.remove(DATA).is_some() {
+        print_error(format_args!(
+            "not using {PREFIX}DATA, because --{IN_MEMORY} is set"
+        ));
+    }
 }
 
 /// The unparsed values of all options of a node, by long name.
@@ -215,6 +240,8 @@ fn from_environment(
         let is = |arg: &&Arg| variable(arg).is_some_and(|name| name == variable_name);
         let arg = options(command).find(is);
         let Some((arg, name)) = arg.and_then(|arg| Some((arg, arg.get_long()?))) else {
+            removed::check_variable(variable_name, &value)
+                .map_err(|why| invalid(format_args!("{why}")))?;
             if !is_kubernetes_variable(variable_name, &value) {
                 print_error(format_args!(
                     "ignoring {variable_name}: no such option; see `dd-node --help`"
@@ -333,6 +360,7 @@ fn from_file(command: &Command, path: &Path) -> Result<OptionSource> {
     let mut values = BTreeMap::new();
     for (key, value) in read_file(path)? {
         let Some(arg) = option(command, &key).filter(|_| key != CONFIG) else {
+            removed::check_key(&key).map_err(|why| invalid(format_args!("{name}: {why}")))?;
             let hyphens = key.replace('_', "-");
             let hint = match option(command, &hyphens) {
                 Some(_) if hyphens != key => format!("did you mean `{hyphens}`?"),
@@ -409,7 +437,7 @@ mod tests {
 
     #[test]
     fn arguments_override_variables_which_override_the_file() {
-        let file = "probe = 300\nlisten = \"127.0.0.1:3\"\nadvertise = \"c:3\"\nbootstrap = true\n";
+        let file = "probe = 300\nlisten = \"127.0.0.1:3\"\nadvertise = \"c:3\"\nrejoin = true\n";
         let environment = [
             ("DD_NODE_PROBE", "200"),
             ("DD_NODE_LISTEN", " 127.0.0.1:2\n"),
@@ -418,16 +446,40 @@ mod tests {
         assert_eq!(args.probe, 100);
         assert_eq!(args.listen.port(), 2);
         assert_eq!(args.advertise.as_deref(), Some("c:3"));
-        assert!(args.bootstrap && !args.serve);
+        assert!(args.rejoin && !args.serve);
         // An empty variable is ignored, and a false one overrides a flag set in the file.
         let environment = [
             ("DD_NODE_PROBE", ""),
-            ("DD_NODE_BOOTSTRAP", "0"),
+            ("DD_NODE_REJOIN", "0"),
             ("DD_NODE_SERVE", "yes"),
         ];
         let args = parse(&[], &environment, file).unwrap();
         assert_eq!(args.probe, 300);
-        assert!(!args.bootstrap && args.serve);
+        assert!(!args.rejoin && args.serve);
+    }
+
+    #[test]
+    fn in_memory_overrides_a_directory_that_is_not_an_argument() {
+        let data = |arguments: &[&str], environment: &[(&str, &str)], file| {
+            let args = parse(arguments, environment, file).unwrap();
+            assert_eq!(args.in_memory, args.data.is_none());
+            args.data
+        };
+        let image = ("DD_NODE_DATA", "/data");
+        let (on, off) = (("DD_NODE_IN_MEMORY", "true"), ("DD_NODE_IN_MEMORY", "no"));
+        assert_eq!(data(&["--in-memory"], &[image], "data = 'a'"), None);
+        assert_eq!(data(&[], &[image, on], "data = 'a'"), None);
+        assert_eq!(data(&[], &[image], "in-memory = true"), None);
+        assert_eq!(data(&["--data", "a"], &[on], ""), Some("a".into()));
+        assert_eq!(data(&[], &[off], "data = 'a'"), Some("a".into()));
+        let directory = data(&[], &[image, off], "in-memory = true");
+        assert_eq!(directory, Some("/data".into()));
+        for error in [
+            error_message(&["--in-memory", "--data", "a"], &[], ""),
+            error_message(&[], &[], "in-memory = true\ndata = 'a'"),
+        ] {
+            assert!(error.contains("cannot be used with"), "{error}");
+        }
     }
 
     #[test]
@@ -556,7 +608,7 @@ mod tests {
             ),
             ("token_file = 'a'", "did you mean `token-file`?"),
             ("config = 'a'", "`config` is not a valid config file option"),
-            ("bootstrap = 'yes'", "`bootstrap` takes true or false"),
+            ("rejoin = 'yes'", "`rejoin` takes true or false"),
             ("listen = ['a']", "`listen` takes a quoted string"),
             ("probe = 100\ndev = secret", "line 2: "),
             ("probe = 1", "--probe from /"),

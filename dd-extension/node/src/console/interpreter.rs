@@ -9,7 +9,7 @@ use dd_lines::command::{USAGE, repeated};
 use dd_lines::words::as_word;
 use dd_lines::{Command, parse};
 use dd_store::types::{Crdt, PnCounter, Shape};
-use dd_store::{Consistency, Key, Keys, Store, StoreError};
+use dd_store::{Consistency, Key, Keys, Store, StoreError, UpdateError};
 use tokio::task::JoinHandle;
 
 use super::status::{members, status};
@@ -59,6 +59,13 @@ fn type_conflict_warning(key: &str, others: &[&Shape], new: &Shape) -> String {
     let others: Vec<String> = others.iter().map(ToString::to_string).collect();
     let (key, others) = (as_word(key), others.join(", "));
     format!("{key} now holds a {new} in addition to {others}; `delete {key}` deletes all of them")
+}
+
+fn is_read_only(error: &Failure) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(StoreError::Update(UpdateError::ReadOnly))
+    )
 }
 
 impl Interpreter {
@@ -180,10 +187,22 @@ impl Interpreter {
                 format!("{} commands", USAGE.len())
             }
             command => {
-                let running = Arc::clone(&self.running);
-                return running.with_store(|_| self.run_at_once(command)).await;
+                return self.run_once_writable(command).await;
             }
         }))
+    }
+
+    /// Runs `command`. If a new node refuses it as a write, runs it again once the node has loaded
+    /// the data and become a member.
+    async fn run_once_writable(&mut self, command: Command) -> Result<Response, Failure> {
+        let node = Arc::clone(&self.running);
+        if !node.store.is_ready() && !node.cluster.is_reader() {
+            match node.with_store(|_| self.run_at_once(command.clone())).await {
+                Err(error) if is_read_only(&error) => node.store.ready().await?,
+                result => return result,
+            }
+        }
+        node.with_store(|_| self.run_at_once(command)).await
     }
 
     /// Runs a command that waits for nothing but the replica lock.

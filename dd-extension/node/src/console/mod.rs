@@ -1,6 +1,7 @@
 //! The line commands, which a node reads from standard input or from `--file`.
 
 pub(crate) mod input;
-pub(crate) mod interpreter;
+mod interpreter;
+pub(crate) mod session;
 mod status;
 mod write;

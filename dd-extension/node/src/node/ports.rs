@@ -3,9 +3,9 @@
 //! This happens before the node joins, so that a failed start neither leaves a member behind nor
 //! consumes a token.
 
-use std::future::poll_fn;
+use std::convert::Infallible;
 use std::io;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dd_listen::{BoundPort, Listeners};
@@ -72,26 +72,23 @@ impl Ports {
 
     /// Turns clients away until the store is available. Otherwise they would hang instead of trying
     /// another node. HTTP requests get a 503. The Redis ports don't listen yet.
-    pub(crate) async fn reject_connections(&self) -> ! {
+    pub(crate) fn poll_reject(&self, cx: &mut Context<'_>) -> Poll<Infallible> {
         let changes = self.changes.as_ref().map(|(listener, _)| listener);
         let http = [self.status.as_ref(), self.metrics.as_ref(), changes];
-        poll_fn(|cx| {
-            // After an error, such as too many open files, retry on the next wakeup.
-            for listener in http.into_iter().flatten() {
-                while let Poll::Ready(Ok((stream, _))) = listener.poll_accept(cx) {
-                    let Ok(permit) = EARLY_REQUESTS.try_acquire() else {
-                        continue;
-                    };
-                    tokio::spawn(async move {
-                        // Only this client is affected by a failure.
-                        let _ = timeout(EARLY_REQUEST_TIMEOUT, answer_unavailable(stream)).await;
-                        drop(permit);
-                    });
-                }
+        // After an error, such as too many open files, retry on the next wakeup.
+        for listener in http.into_iter().flatten() {
+            while let Poll::Ready(Ok((stream, _))) = listener.poll_accept(cx) {
+                let Ok(permit) = EARLY_REQUESTS.try_acquire() else {
+                    continue;
+                };
+                tokio::spawn(async move {
+                    // Only this client is affected by a failure.
+                    let _ = timeout(EARLY_REQUEST_TIMEOUT, answer_unavailable(stream)).await;
+                    drop(permit);
+                });
             }
-            Poll::Pending
-        })
-        .await
+        }
+        Poll::Pending
     }
 
     /// Starts the servers for `store` and prints their addresses.

@@ -106,6 +106,11 @@ impl Running {
         }
     }
 
+    /// Closes the Redis ports at once, without waiting for a primary to resign.
+    pub(crate) fn close_redis(&self) {
+        self.servers.lock().redis = None;
+    }
+
     /// Runs the synchronous store calls in `run` once no slow script holds the replica lock.
     /// Waiting for that lock would block a runtime thread, and with it the reads of all clients.
     pub(crate) async fn with_store<R>(&self, run: impl FnOnce(&Store) -> R) -> R {
@@ -192,7 +197,7 @@ impl Running {
         &self,
         credentials: Result<T, Failure>,
     ) -> Result<(T, ChangedOptions), Failure> {
-        let options = self.options.reload(&self.store).await;
+        let options = self.options.reload(&self.cluster, &self.store).await;
         if let Ok(ChangedOptions {
             applied,
             need_restart,
