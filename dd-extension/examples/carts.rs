@@ -56,7 +56,6 @@ async fn main() -> Result<(), Error> {
     let mut config = ClusterConfig::new(address.parse()?)
         .secret(secret, name.parse()?)
         .nodes(1 + others.len())
-        .bootstrap_with_all()
         .data(Path::new(directory).join(name));
     for other in others {
         config = config.seed(other);

@@ -1,9 +1,12 @@
 //! An axum web service with shopping carts that every node can read and write. It streams changes
 //! as server-sent events, has sessions and rate limits, and shuts down without losing writes.
 //!
+//! Without `SEEDS`, it is a single node. This starts two, in a terminal each:
+//!
 //! ```text
+//! export SEEDS=127.0.0.1:7400,127.0.0.1:7401
 //! cargo run -p dd-extension --example web_service
-//! NODE=b HTTP=127.0.0.1:8001 LISTEN=127.0.0.1:7401 SEED=127.0.0.1:7400 cargo run -p dd-extension --example web_service
+//! NODE=b HTTP=127.0.0.1:8001 LISTEN=127.0.0.1:7401 cargo run -p dd-extension --example web_service
 //! curl -N 127.0.0.1:8001/carts/ann/changes &
 //! curl -X PUT 127.0.0.1:8000/carts/ann/apple
 //! curl -c jar -X POST 127.0.0.1:8000/login/ann
@@ -64,14 +67,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let identity = Identity::dev(&"shop".parse()?, &setting("NODE", "a").parse()?, "a secret")?;
     let config =
         ClusterConfig::new(setting("LISTEN", "127.0.0.1:7400").parse()?).identity(identity);
-    let config = match env::var("SEED") {
-        Ok(seed) => config.seed(seed).nodes(2).join_only(),
-        Err(_) => config.nodes(1),
-    };
+    let seeds = setting("SEEDS", "");
+    let seeds = Vec::from_iter(seeds.split_terminator(','));
+    let config = config.nodes(seeds.len().max(1));
+    let config = seeds.into_iter().fold(config, ClusterConfig::seed);
     let settings = StoreConfig::default();
-    // After the last request, this hands unreplicated writes to the peers. A node that will restart
-    // under a different name, as in a Kubernetes `Deployment`, needs `autoscale` or
-    // `leave_on_stop`.
+    // After the last request, this hands unreplicated writes to the peers.
     DD.run_until(shutdown, config, settings, async |_, store, stopping| {
         // Catch up with the other nodes before accepting requests.
         store.ready().await?;

@@ -12,7 +12,6 @@ use super::claim;
 /// Starts a new cluster of `program`, queues a job, kills the primary and reads the job.
 pub(super) fn run(program: Option<PathBuf>) -> Result<()> {
     let mut cluster = Cluster::prepare(Settings {
-        size: Some(NODES.len()),
         redis: true,
         primary: true,
         program,

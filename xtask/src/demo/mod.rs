@@ -81,10 +81,7 @@ impl World {
             disks: true,
             ..Settings::default()
         })?;
-        claim(
-            "One node bootstrapped the cluster and two joined it. All are authenticated and \
-             connected.",
-        );
+        claim("The three nodes bootstrapped a cluster. All are authenticated and connected.");
         Ok(Self {
             cluster,
             processes: [0, 1, 2],

@@ -46,6 +46,7 @@ impl Play {
             cluster,
             watch,
             watched: Vec::new(),
+            has_left: [false; NODES.len()],
             print,
             current: 0,
         };
@@ -84,6 +85,8 @@ struct Session {
     watch: Arc<Watch>,
     /// The watched keys. Nodes that are started later watch them too.
     watched: Vec<String>,
+    /// Whether each node has left the cluster, so that it can't resume from its disk.
+    has_left: [bool; NODES.len()],
     print: Printer,
     /// The node that receives commands without a node prefix.
     current: usize,
@@ -115,6 +118,7 @@ impl Session {
             Some(Line::Start(at)) => self.start(at)?,
             Some(Line::Leave(at)) => {
                 self.cluster.leave(at)?;
+                self.has_left[at] = true;
                 self.say(&format!(
                     "{} has left; use `start` to make it rejoin.",
                     NODES[at]
@@ -174,17 +178,49 @@ impl Session {
             "{} is already running",
             NODES[at]
         );
-        self.cluster.spawn(at)?;
+        if self.cluster.settings.disks && !self.has_left[at] {
+            self.cluster.spawn(at)?;
+            return self.announce_start(at, "the data from its disk");
+        }
+        let alive = self.alive();
+        if alive.is_empty() {
+            return self.start_all();
+        }
+        ensure!(
+            alive.iter().any(|other| !self.cluster.is_cut(at, *other)),
+            "{} cannot reach any node to join through; heal its links first",
+            NODES[at]
+        );
+        self.cluster.spawn_together(&[at])?;
+        self.announce_start(at, "the data of its peers")
+    }
+
+    /// Starts all nodes, because one that is no member only starts a cluster with all the others.
+    fn start_all(&mut self) -> Result<()> {
+        let all = self.cluster.all();
+        let is_cut = |one: &usize| all.iter().any(|other| self.cluster.is_cut(*one, *other));
+        ensure!(
+            !all.iter().any(is_cut),
+            "no node is running, so all three have to meet; heal their links first"
+        );
+        self.say("No node is running, so all three start together.");
+        self.cluster.spawn_together(&all)?;
+        let has = match self.cluster.settings.disks {
+            true => "the data from the disks",
+            false => "no data",
+        };
+        all.iter().try_for_each(|at| self.announce_start(*at, has))
+    }
+
+    /// Makes node `at` watch the keys again, and says which `data` it has started with.
+    fn announce_start(&mut self, at: usize, data: &str) -> Result<()> {
+        self.has_left[at] = false;
         for key in &self.watched {
             self.cluster
                 .node(at)?
                 .ask(&format!("watch {}", as_word(key)))?;
         }
-        let has = match self.cluster.settings.disks {
-            true => "the data from its disk",
-            false => "no data yet",
-        };
-        self.say(&format!("{} restarted with {has}.", NODES[at]));
+        self.say(&format!("{} restarted with {data}.", NODES[at]));
         Ok(())
     }
 

@@ -152,11 +152,11 @@ impl Cluster {
             .arg("--key")
             .arg(self.certs.path().join(format!("n{at}.key")));
         command.args(["--listen", &format!("{}:7400", self.network.address(at))]);
-        for seed in (0..SEEDS).filter(|seed| *seed != at) {
+        for seed in 0..SEEDS {
             command.args(["--seed", &format!("{}:7400", self.network.address(seed))]);
         }
-        // The nodes bootstrap the cluster together, and wait for each other indefinitely.
-        command.args(["--nodes", &self.network.hosts().to_string()]);
+        // The seeds bootstrap the cluster with the nodes that they have met. The others join it.
+        command.args(["--nodes", &SEEDS.to_string(), "--in-memory"]);
         if self.regions > 1 {
             command.args(["--region", &format!("r{}", at % self.regions)]);
         }
@@ -172,6 +172,7 @@ impl Cluster {
             ensure!(first.starts_with("ok"), "n{at}: {first}");
         }
         for (at, host) in self.hosts.iter_mut().enumerate() {
+            ask(host, "ready")?;
             while ask(host, "members")?.matches(" up ").count() < all {
                 ensure!(
                     Instant::now() < deadline,

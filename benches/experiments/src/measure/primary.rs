@@ -307,7 +307,6 @@ fn write_until(address: &str, is_done: &AtomicBool) -> Result<()> {
 fn start(program: &Path, primary: bool, durable: bool) -> Result<Cluster> {
     let mut cluster = Cluster::prepare(Settings {
         program: Some(program.to_owned()),
-        size: Some(NODES.len()),
         redis: true,
         primary,
         disks: durable,

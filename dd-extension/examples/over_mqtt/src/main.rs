@@ -4,11 +4,13 @@
 //! same `CLUSTER_SECRET`, such as the output of `openssl rand -hex 32`:
 //!
 //! ```sh
-//! cargo run -p over-mqtt --example over_mqtt -- a /tmp/shop 127.0.0.1:1883 3
+//! cargo run -p over-mqtt --example over_mqtt -- a /tmp/shop 127.0.0.1:1883 3 {a,b,c}@$(hostname)
 //! ```
 //!
-//! The last argument is the number of nodes. They find each other at a group address, so their names
-//! may change. Addresses such as `a@host-1` can follow as further seeds, or replace that number.
+//! The number is the minimum size of the cluster, and the addresses after it are seeds. Without the
+//! number, they must be those of the other nodes. Only the first start needs them, to rule out a
+//! stopped node with data on its disk. Later nodes find the cluster at a group address, so their
+//! names may change.
 //!
 //! Then type `set BYTES` to write a value of that size, `get` to read it, `problems` or `leave`.
 //! `cargo xtask broker` checks this program through restarts and a rollout under new names.
@@ -68,7 +70,6 @@ async fn main() -> Result<(), Error> {
         .over(mqtt_link(&address, PACKET_SIZE, host, port).await)
         .secret(secret, name.parse()?)
         .nodes(nodes)
-        .bootstrap_with_all()
         .data(Path::new(directory).join(name));
     for seed in seeds {
         config = config.seed(seed);

@@ -107,15 +107,17 @@ impl Nodes {
                 }
             }));
         }
-        let mut nodes = Self(Vec::new());
+        // The founders wait for each other's stores.
+        let mut starts = JoinSet::new();
         for cluster in joins.join_all().await {
-            let dd = DistributedData::new();
-            let store = dd.start(&cluster?, StoreConfig::default()).await?;
-            nodes.0.push((dd, store));
+            starts.spawn(async move {
+                let dd = DistributedData::new();
+                let store = dd.start(&cluster?, StoreConfig::default()).await?;
+                Ok::<_, Error>((dd, store))
+            });
         }
-        for (_, store) in &nodes.0 {
-            store.ready().await?;
-        }
+        let started = starts.join_all().await;
+        let nodes = Self(started.into_iter().collect::<Result<_, _>>()?);
         nodes.write(1, 1).await?;
         Ok(nodes)
     }

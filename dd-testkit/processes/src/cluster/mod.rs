@@ -91,14 +91,19 @@ impl Cluster {
     pub fn spawn_all(&mut self) -> Result<()> {
         let mut stopped = self.all();
         stopped.retain(|at| !self.is_alive(*at));
-        // Nodes that know the cluster size wait for each other. Others need a seed that serves.
-        for together in stopped.chunks(self.settings.size.unwrap_or(1)) {
-            together.iter().try_for_each(|&at| self.begin(at))?;
-            for &at in together {
-                self.node(at)?.await_serving()?;
-            }
-        }
+        self.spawn_together(&stopped)?;
         self.await_connected()
+    }
+
+    /// Starts the stopped `nodes` at once, as a bootstrap requires, and waits until they are ready.
+    pub fn spawn_together(&mut self, nodes: &[usize]) -> Result<()> {
+        nodes.iter().try_for_each(|&at| self.begin(at))?;
+        for &at in nodes {
+            let node = self.node(at)?;
+            node.await_serving()?;
+            node.ask("ready")?;
+        }
+        Ok(())
     }
 
     /// Returns the indices of all nodes, running or not.
@@ -115,7 +120,8 @@ impl Cluster {
 
     /// Starts the stopped node `at` and waits until it is serving.
     ///
-    /// The node starts empty, or from its data directory if it has one.
+    /// The node resumes from its data directory if it has one. Otherwise it needs a running member,
+    /// and refuses writes until it has loaded the data.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
         self.begin(at)?;
         self.node(at)?.await_serving()
@@ -128,12 +134,15 @@ impl Cluster {
 
     /// Like [`begin`](Self::begin), but first lets `adjust` change the node's command.
     pub fn begin_with(&mut self, at: usize, adjust: impl FnOnce(&mut Command)) -> Result<()> {
-        let seeds = self.seeds(at)?;
+        let seeds = self.seeds();
         let mut command = self
             .settings
             .command(NAMES[at], self.folder.path(), &seeds)?;
         if self.settings.disks {
             command.arg("--data").arg(self.data(at));
+        } else {
+            // Older releases ignore this variable, but would refuse the option.
+            command.env("DD_NODE_IN_MEMORY", "true");
         }
         if let Some(own) = self.relays.get(at) {
             // Relays identify nodes by source address, so they must know it before the node starts.
@@ -164,29 +173,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the addresses through which node `at` joins.
-    fn seeds(&self, at: usize) -> Result<Vec<SocketAddr>> {
+    /// Returns the addresses through which the nodes find each other.
+    fn seeds(&self) -> Vec<SocketAddr> {
         if let Some(seeds) = &self.settings.seeds {
-            return Ok(seeds.clone());
+            return seeds.clone();
         }
-        let others = match self.settings.size {
-            Some(size) => (0..size).filter(|other| *other != at).collect(),
-            None => {
-                let mut reached = self.alive();
-                reached.retain(|other| !self.is_cut(at, *other));
-                ensure!(
-                    self.alive().is_empty() || !reached.is_empty(),
-                    "{} cannot reach any node to join through; heal its links first",
-                    NAMES[at]
-                );
-                reached
-            }
-        };
-        let advertised = |other: usize| match self.relays.get(other) {
+        let advertised = |at: usize| match self.relays.get(at) {
             Some(relay) => relay.address,
-            None => self.listen[other],
+            None => self.listen[at],
         };
-        Ok(others.into_iter().map(advertised).collect())
+        (0..self.settings.min_size()).map(advertised).collect()
     }
 
     /// Returns the data directory that node `at` uses if [`Settings::disks`] is set.

@@ -25,7 +25,7 @@ pub struct Settings {
     pub status_pages: bool,
     /// Whether each node accepts Redis clients.
     pub redis: bool,
-    /// Whether each node has a primary port. Needs `redis` and `size`.
+    /// Whether each node has a primary port. Needs `redis`.
     pub primary: bool,
     /// Called when a node reports a change to a watched key.
     pub on_change: OnChange,
@@ -35,10 +35,9 @@ pub struct Settings {
     pub options: Vec<String>,
     /// The number of nodes. Must not exceed the length of [`NAMES`](super::NAMES).
     pub nodes: usize,
-    /// The value of `--nodes`. The first that many nodes are the seeds. If `None`, a node joins
-    /// through the running nodes, or bootstraps the cluster if there are none.
+    /// The value of `--nodes`, if it is less than `nodes`. The first that many nodes are the seeds.
     pub size: Option<usize>,
-    /// Seeds to use instead of the other nodes.
+    /// Seeds to use instead of the first nodes.
     pub seeds: Option<Vec<SocketAddr>>,
     /// A shared secret to use instead of certificates.
     pub secret: Option<&'static str>,
@@ -83,6 +82,11 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// Returns the minimum size of the cluster.
+    pub(super) fn min_size(&self) -> usize {
+        self.size.unwrap_or(self.nodes)
+    }
+
     /// Returns the command for the node `name`, without its own addresses and data directory.
     pub(super) fn command(
         &self,
@@ -102,11 +106,7 @@ impl Settings {
             command.arg("--cert").arg(certs.join(format!("{name}.pem")));
             command.arg("--key").arg(certs.join(format!("{name}.key")));
         }
-        if let Some(size) = self.size {
-            command.arg("--nodes").arg(size.to_string());
-        } else if seeds.is_empty() {
-            command.arg("--bootstrap");
-        }
+        command.arg("--nodes").arg(self.min_size().to_string());
         for seed in seeds {
             command.arg("--seed").arg(seed.to_string());
         }

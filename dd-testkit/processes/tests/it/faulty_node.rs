@@ -95,11 +95,12 @@ impl Shop {
     fn start(settings: Settings) -> Result<Self> {
         let mut cluster = Cluster::prepare(Settings {
             nodes: 4,
+            size: Some(3),
             disks: true,
             relays: true,
             ..settings
         })?;
-        [A, B, C].into_iter().try_for_each(|at| cluster.spawn(at))?;
+        cluster.spawn_together(&[A, B, C])?;
         cluster.await_connected()?;
         cluster.node(A)?.ask(LONG_IDLE_TIMEOUT)?;
         let mut shop = Self {

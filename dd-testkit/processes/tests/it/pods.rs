@@ -43,7 +43,6 @@ fn restart(mut settings: Settings, lines: &[&str]) -> Result<()> {
     }
     let has_disks = settings.disks;
     let mut cluster = Cluster::prepare(Settings {
-        size: Some(NODES.len()),
         secret: Some("a secret"),
         status_pages: true,
         redis: true,
@@ -54,10 +53,10 @@ fn restart(mut settings: Settings, lines: &[&str]) -> Result<()> {
         .iter()
         .map(|_| free_address())
         .collect::<Result<Vec<_>, _>>()?;
-    cluster.settings.seeds = Some(cluster.listen.iter().chain(&unused).copied().collect());
-
     let mut order = cluster.all();
     start(&mut cluster, &order, lines)?;
+    // The unused addresses don't answer, and so would have prevented the bootstrap.
+    cluster.settings.seeds = Some(cluster.listen.iter().chain(&unused).copied().collect());
     let mut confirmed = order.len();
     settle(&cluster, confirmed)?;
     let max_stopped = NODES.len() - usize::from(!has_disks);

@@ -154,7 +154,6 @@ fn start_nodes(path: &Path, program: PathBuf) -> Result<Cluster> {
     let mut cluster = Cluster::prepare(Settings {
         program: Some(program),
         nodes: HOSTS.len(),
-        size: Some(HOSTS.len()),
         redis: true,
         relays: false,
         fast_probes: false,
@@ -167,7 +166,9 @@ fn start_nodes(path: &Path, program: PathBuf) -> Result<Cluster> {
         cluster.begin(host)?;
     }
     for host in cluster.all() {
-        cluster.node(host)?.await_serving()?;
+        let node = cluster.node(host)?;
+        node.await_serving()?;
+        node.ask("ready")?;
     }
     cluster.await_connected()?;
     // QUIC discovers the MTU meanwhile.
