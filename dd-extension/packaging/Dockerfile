@@ -17,6 +17,7 @@ COPY --from=build /source/LICENSE-* /source/THIRD-PARTY-NOTICES /usr/share/doc/d
 USER 7400
 # The status page shows all keys and values, so it stays within the container. Metrics and probes are for others too.
 # [::] covers both IPv4 and IPv6, and works on a host that has only one of them.
+# `--in-memory` overrides the data directory.
 ENV DD_NODE_LISTEN=[::]:7400 DD_NODE_DATA=/data DD_NODE_STATUS=localhost:8080 DD_NODE_METRICS=[::]:7480
 VOLUME /data
 EXPOSE 7400/udp 7480/tcp

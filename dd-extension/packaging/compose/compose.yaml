@@ -23,7 +23,6 @@ x-node: &node
 x-options: &options
   DD_NODE_CLUSTER: shop
   DD_NODE_NODES: "3"
-  DD_NODE_BOOTSTRAP_WITH_ALL: "true"
   DD_NODE_SEED: dd-redis-1:7400,dd-redis-2:7400,dd-redis-3:7400
   DD_NODE_SECRET_FILE: /run/secrets/cluster-secret
   DD_NODE_REDIS: "[::]:6379"

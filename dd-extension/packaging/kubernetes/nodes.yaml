@@ -35,9 +35,9 @@ spec:
         - name: dd-node
           image: dd-node
           args:
+            # The minimum size. The seeds name that many pods, which never leave, and their Service.
             - --nodes=3
-            - --bootstrap-with-all
-            - --seed=dd-node:7400
+            - --seed=dd-node-0.dd-node:7400,dd-node-1.dd-node:7400,dd-node-2.dd-node:7400,dd-node:7400
             - --ca=/certs/ca.pem
             # The name of a node is in its certificate, and is that of its pod.
             - --cert=/certs/$(POD_NAME).pem

@@ -10,7 +10,6 @@ use crate::program::command;
 const COMPOSE: &str = "dd-extension/packaging/compose/compose.yaml";
 const COMPOSE_PRIMARY: &str = "dd-extension/packaging/compose/primary.yaml";
 const COMPOSE_DEFAULT: &str = "dd-extension/packaging/compose/primary-default.yaml";
-const WITH_ALL: (&str, &str) = ("DD_NODE_BOOTSTRAP_WITH_ALL", "true");
 const CHART: &str = "dd-extension/packaging/helm/dd-redis";
 const ONE_POD: &str = "statefulset.kubernetes.io/pod-name: ";
 /// A nonexistent directory to use for the secret files, so that the node fails before it opens any
@@ -165,6 +164,7 @@ fn the_chart_has_valid_options_and_one_pod_for_queues() {
         .replace("{{ .Values.cluster }}", "shop")
         .replace("{{ .Values.name }}", "dd-redis")
         .replace("{{ int .Values.nodes }}", "3")
+        .replace("{{ include \"dd-redis.seeds\" . }}", "dd-redis-nodes:7400")
         .replace("{{ include \"dd-redis.ordinaryPort\" . }}", "6378")
         .replace("[::]:{{ . }}", "[::]:6379")
         .replace("{{ int . }}", "250");
@@ -204,14 +204,32 @@ fn helm_renders_the_chart() {
     assert!(default.contains(&first));
     assert_eq!(render("redisPod=1"), Some(default.replace(&first, &second)));
 
-    let growing = render("nodes=5,replicas=3,extraArgs={--evict=cache:}").unwrap();
-    for line in ["replicas: 3\n", "--nodes=5\n", "\"--evict=cache:\"\n"] {
-        assert!(growing.contains(line), "{line}");
+    let grown = render("replicas=5,extraArgs={--evict=cache:}").unwrap();
+    for line in ["replicas: 5\n", "--nodes=3\n", "\"--evict=cache:\"\n"] {
+        assert!(grown.contains(line), "{line}");
     }
-    assert_valid_pod(&growing);
-    for invalid in ["name=redis", "redisPod=3", "nodes=0"] {
+    assert_valid_pod(&grown);
+    for invalid in ["name=redis", "redisPod=3", "nodes=0", "replicas=2"] {
         assert_eq!(render(invalid), None, "{invalid}");
     }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn helm_names_the_lowest_pods_as_seeds_and_scales_without_a_restart() {
+    let seeds = "--seed=dd-redis-0.dd-redis-nodes:7400,dd-redis-1.dd-redis-nodes:7400,\
+                 dd-redis-2.dd-redis-nodes:7400,dd-redis-nodes:7400\n";
+    // `autoscaling` is null when `--reuse-values` upgrades from a chart without that value.
+    let fixed = render("autoscaling=null").unwrap();
+    assert!(fixed.contains(seeds) && !fixed.contains("HorizontalPodAutoscaler"));
+
+    let scaled = render("replicas=4,autoscaling.maxReplicas=12").unwrap();
+    assert!(!scaled.contains("WARNING"), "{scaled}");
+    let autoscaler = object(&scaled, "kind: HorizontalPodAutoscaler\n");
+    assert!(autoscaler.contains("minReplicas: 4\n  maxReplicas: 12\n"));
+    let [before, after] = [&fixed, &scaled].map(|it| object(it, "kind: StatefulSet\n").trim());
+    assert_eq!(before.replace("replicas: 3", "replicas: 4"), after);
+    assert_eq!(render("autoscaling.maxReplicas=2"), None);
 }
 
 #[test]
@@ -256,18 +274,14 @@ fn helm_opens_the_primary_port_only_on_request() {
 fn helm_leads_the_default_service_to_a_durable_primary_on_request() {
     for values in ["", "primary.enabled=true"] {
         let manifests = render(values).unwrap();
-        assert_eq!(pod_variables(&manifests), [WITH_ALL].into());
+        assert!(pod_variables(&manifests).is_empty());
         assert!(manifests.contains(ONE_POD) && manifests.contains("--redis=[::]:6379\n"));
     }
 
     let manifests = render("primary.default=true,probe=250,networkPolicy.enabled=true").unwrap();
     assert!(!manifests.contains("WARNING"), "{manifests}");
     assert_valid_pod(&manifests);
-    let variables = [
-        WITH_ALL,
-        ("DD_NODE_ACKNOWLEDGE", "disk"),
-        ("DD_NODE_PROBE", "250"),
-    ];
+    let variables = [("DD_NODE_ACKNOWLEDGE", "disk"), ("DD_NODE_PROBE", "250")];
     assert_eq!(pod_variables(&manifests), variables.into());
     assert!(!manifests.contains(ONE_POD));
     for (name, text) in [
@@ -315,7 +329,6 @@ fn helm_adds_tls_to_the_extra_arguments() {
     assert!(!manifests.contains("WARNING"), "{manifests}");
     assert_valid_pod(&manifests);
     let variables = [
-        WITH_ALL,
         ("DD_NODE_REDIS_CERT", "/tls/tls.crt"),
         ("DD_NODE_REDIS_KEY", "/tls/tls.key"),
     ];

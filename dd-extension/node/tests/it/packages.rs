@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use crate::get;
 use crate::program::{Program, command};
@@ -118,6 +118,62 @@ fn only_a_purge_removes_the_key_and_the_data() {
     }
 }
 
+/// Runs `postinst` with the configuration `options`, beside a service that `is_active` or not.
+/// Returns its output, in which the stand-in for `systemctl` notes a restart.
+fn configure_package(options: &str, is_active: bool) -> Output {
+    let place = tempfile::tempdir().unwrap();
+    let here = place.path().to_str().unwrap();
+    for (file, text) in [
+        ("dd-node.toml", options.replace("/etc/dd-node", here)),
+        ("cluster-secret", "0123456789abcdef".repeat(4)),
+        ("redis-password", "fedcba9876543210".repeat(4)),
+    ] {
+        let text = text.replace("/var/lib/dd-node", &format!("{here}/data"));
+        std::fs::write(place.path().join(file), text).unwrap();
+    }
+    let stand_ins = format!(
+        r#"chgrp() {{ :; }}
+        runuser() {{ shift 4; "$NODE" "$@"; }}
+        systemctl() {{ case "$*" in *is-active*) {is_active} ;; *restart*) echo restarted ;; esac; }}"#
+    );
+    let script = read("dd-extension/packaging/debian/postinst")
+        .replace("systemd-sysusers", ":")
+        .replace("/run/systemd/system", here)
+        .replace("/etc/dd-node", here);
+    let mut shell = dd_testkit::process::node_command("sh");
+    shell.args(["-c", &format!("{stand_ins}\n{script}")]);
+    shell.env("NODE", command(&[]).get_program());
+    shell.args(["postinst", "configure"]).output().unwrap()
+}
+
+#[test]
+fn an_upgrade_fails_instead_of_stopping_a_node_whose_options_are_refused() {
+    // Keep the seeds on this machine, in case they are resolved.
+    let documented = code_block("docs/deploying.md", "toml");
+    let documented = ["n1:", "n2:", "n3:"]
+        .iter()
+        .fold(documented, |file, host| file.replace(host, "localhost:"));
+    let has_restarted = |output: &Output| output.stdout.ends_with(b"restarted\n");
+    let upgrade = configure_package(&documented, true);
+    assert!(
+        upgrade.status.success() && has_restarted(&upgrade),
+        "{upgrade:?}"
+    );
+
+    let outdated = documented + "bootstrap-with-all = true\n";
+    let upgrade = configure_package(&outdated, true);
+    let errors = String::from_utf8_lossy(&upgrade.stderr);
+    assert!(
+        !upgrade.status.success() && !has_restarted(&upgrade),
+        "{upgrade:?}"
+    );
+    for text in ["bootstrap-with-all", "Remove it", "dpkg --configure"] {
+        assert!(errors.contains(text), "{errors}");
+    }
+    // A first installation has no valid options yet.
+    assert!(configure_package(&outdated, false).status.success());
+}
+
 /// Runs the command behind `systemctl reload dd-node`.
 #[test]
 fn the_service_reloads_a_running_node() {
@@ -151,7 +207,7 @@ fn the_image_and_the_manifests_use_only_valid_options() {
         .filter_map(|line| line.trim().strip_prefix("- --"));
     let arguments: Vec<String> = arguments.map(|argument| format!("--{argument}")).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    assert!(variables.len() == 4 && arguments.len() == 6);
+    assert!(variables.len() == 4 && arguments.len() == 5);
     takes_all(command(&arguments).envs(variables));
 }
 
@@ -180,7 +236,7 @@ fn probes_use_endpoints_that_a_node_serves() {
     let probes = nodes.split("{path: /").skip(1);
     asked.extend(probes.map(|probe| probe.split_once(", port: metrics}").unwrap().0));
     assert_eq!(asked.len(), 2, "healthy and ready: {asked:?}");
-    let options = ["--bootstrap", "--metrics", "127.0.0.1:0"];
+    let options = ["--nodes", "1", "--metrics", "127.0.0.1:0"];
     let mut node = Program::start(&[&["--dev", "secret", "--node", "a"], &options[..]].concat());
     let metrics = node.line();
     assert_eq!(node.ask("ready"), "ok ready");
@@ -208,7 +264,6 @@ fn references_in_the_manifests_resolve() {
     };
     let name = value(&service, "name: ");
     assert_eq!(value(&nodes, "serviceName: "), name);
-    assert_eq!(value(&nodes, "seed="), format!("{name}:7400"));
     assert!(service.contains("port: 7400,") && nodes.contains("containerPort: 7400,"));
     assert_eq!(
         value(&nodes, "fsGroup: "),
@@ -217,7 +272,11 @@ fn references_in_the_manifests_resolve() {
     let count = value(&nodes, "replicas: ");
     assert_eq!(value(&nodes, "nodes="), count);
     let pod = value(&nodes, "name: ");
-    for number in 0..count.parse::<usize>().unwrap() {
+    let numbers = 0..count.parse::<usize>().unwrap();
+    let named = numbers.clone().map(|at| format!("{pod}-{at}.{name}:7400,"));
+    let named = String::from_iter(named);
+    assert_eq!(value(&nodes, "seed="), format!("{named}{name}:7400"));
+    for number in numbers {
         for ending in ["pem", "key"] {
             let file = format!("- certs/{pod}-{number}.{ending}\n");
             assert!(kustomization.contains(&file), "{file}");
@@ -229,41 +288,4 @@ fn references_in_the_manifests_resolve() {
     assert!(page.contains(&format!(
         "docker build --file dd-extension/packaging/Dockerfile --tag dd-node:{version} ."
     )));
-}
-
-#[test]
-fn every_recipe_for_production_bootstraps_with_all_nodes() {
-    let pages = [
-        "certificates",
-        "deploying",
-        "embedding",
-        "operations",
-        "regions",
-    ];
-    let files = [
-        "examples/workers.rs",
-        "packaging/compose/compose.yaml",
-        "packaging/kubernetes/nodes.yaml",
-    ];
-    let mut recipes = Vec::from(files.map(|file| read(&format!("dd-extension/{file}"))));
-    for page in pages.map(|page| read(&format!("docs/{page}.md"))) {
-        let blocks = page.split("```").skip(1).step_by(2);
-        let is_recipe = |block: &&str| block.contains("seed") && !block.contains("localhost:7401");
-        recipes.extend(
-            blocks
-                .filter(is_recipe)
-                .filter(|it| it.contains("nodes"))
-                .map(str::to_owned),
-        );
-    }
-    assert!(recipes.len() >= pages.len() + files.len());
-    for recipe in recipes {
-        assert!(
-            recipe
-                .to_lowercase()
-                .replace('_', "-")
-                .contains("bootstrap-with-all"),
-            "{recipe}"
-        );
-    }
 }

@@ -23,10 +23,16 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The size of the cluster.
+# The minimum size of the cluster. The first that many pods never leave it.
 nodes: 3
-# The number of pods, or 0 for the same as `nodes`. It only differs while you add nodes.
+# The number of pods, or 0 for the same as `nodes`. Further pods join and leave by themselves.
 replicas: 0
+autoscaling:
+  # Adds a HorizontalPodAutoscaler between `replicas` and this many pods, or none for 0. Every pod
+  # holds all data, so more pods only add capacity for reads on the ordinary port.
+  maxReplicas: 0
+  # Its target, as a percentage of `cpu`.
+  cpuPercent: 70
 
 # The primary is an elected pod, through which queues and locks fail over. It needs a majority of
 # `nodes`: see docs/primary.md.
@@ -66,8 +72,6 @@ tolerations: []
 # How many other nodes a starting pod must reach before it counts as started, so that a rollout stops
 # if the pods cannot talk to each other. Set it to 0 to start a lone survivor.
 startupPeers: 1
-# An empty cluster only starts when all its pods are running. With false, a majority is enough.
-bootstrapWithAll: true
 # Set this once the cluster runs. It then never starts empty, even if all pods lose their volumes.
 joinOnly: false
 # Spreads the pods over zones: ScheduleAnyway where possible, or DoNotSchedule strictly.

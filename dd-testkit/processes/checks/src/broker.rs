@@ -127,14 +127,23 @@ impl Setup {
         command
     }
 
+    /// Starts a node that only has the group as its seed.
     fn start(&self, name: &str, host: &str, directory: &str, secret: &str) -> Result<Process> {
-        let mut command = self.command(name, host, directory, secret);
+        Self::spawn(self.command(name, host, directory, secret))
+    }
+
+    fn spawn(mut command: Command) -> Result<Process> {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         Ok(Process::start(&mut command, Some)?)
     }
 
+    /// Starts the first nodes. They have a seed each, which a bootstrap with disks requires.
     fn start_all(&self) -> Result<Vec<Process>> {
-        let start = |name| self.start(name, &format!("host-{name}"), "data", SECRET);
+        let start = |name| {
+            let mut command = self.command(name, &format!("host-{name}"), "data", SECRET);
+            command.args(NODES.map(|seed| format!("{seed}@host-{seed}")));
+            Self::spawn(command)
+        };
         let mut nodes = NODES.into_iter().map(start).collect::<Result<Vec<_>>>()?;
         nodes
             .iter_mut()

@@ -103,7 +103,7 @@ impl<'p> Node<'p> {
         std::fs::write(folder.path().join("secret"), "0123456789abcdef".repeat(2))?;
         let script = format!(
             "ip link set lo up && mkdir data && {set_up} && exec \"$0\" --secret-file secret \
-             --node a --bootstrap --listen 0.0.0.0:7400 --data data --control control {options}"
+             --node a --nodes 1 --listen 0.0.0.0:7400 --data data --control control {options}"
         );
         let mut command = node_command("unshare");
         command.args(["--net", "--mount", "sh", "-c", &script]);

@@ -4,9 +4,27 @@ app.kubernetes.io/name: dd-node
 app.kubernetes.io/instance: {{ .Values.name }}
 {{- end -}}
 
-{{- /* The number of pods. */ -}}
+{{- /* The number of pods, or with an autoscaler, the least number. */ -}}
 {{- define "dd-redis.replicas" -}}
-{{ .Values.replicas | int | default (int .Values.nodes) }}
+{{- $replicas := .Values.replicas | int | default (int .Values.nodes) -}}
+{{- if lt $replicas (int .Values.nodes) }}{{ fail "replicas must be 0, or at least nodes" }}{{ end -}}
+{{ $replicas }}
+{{- end -}}
+
+{{- /* The StatefulSet's `replicas`. An upgrade keeps what the autoscaler has chosen. Omitting the
+field would not do: the upgrade that removes it scales to one pod. */ -}}
+{{- define "dd-redis.currentReplicas" -}}
+{{- $current := 0 -}}
+{{- if (.Values.autoscaling).maxReplicas -}}
+{{- $current = dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace .Values.name) -}}
+{{- end -}}
+{{ max $current (include "dd-redis.replicas" .) }}
+{{- end -}}
+
+{{- /* The first `nodes` pods by name, and the Service that leads to all. */ -}}
+{{- define "dd-redis.seeds" -}}
+{{- range until (int .Values.nodes) }}{{ $.Values.name }}-{{ . }}.{{ $.Values.name }}-nodes:7400,{{ end -}}
+{{ .Values.name }}-nodes:7400
 {{- end -}}
 
 {{- /* The pods' ordinary Redis port. */ -}}
@@ -28,6 +46,7 @@ app.kubernetes.io/instance: {{ .Values.name }}
 {{- /* Comment lines about values that are accepted, but probably not meant. */ -}}
 {{- define "dd-redis.warnings" -}}
 {{- $known := dict
+  "autoscaling" (list "maxReplicas" "cpuPercent")
   "image" (list "repository" "tag" "pullPolicy")
   "networkPolicy" (list "enabled" "clients" "monitoring")
   "podMonitor" (list "enabled" "labels")
@@ -35,7 +54,7 @@ app.kubernetes.io/instance: {{ .Values.name }}
   "prometheusRule" (list "enabled" "labels") -}}
 {{- $plain := list "global" "enabled" "name" "cluster" "secretName" "imagePullSecrets" "nodes" "replicas"
   "redisPod" "memory" "cpu" "storage" "storageClass" "extraArgs" "podAnnotations" "nodeSelector"
-  "tolerations" "startupPeers" "bootstrapWithAll" "joinOnly" "zoneSpread" "redisUsers" "tlsSecret" "probe" -}}
+  "tolerations" "startupPeers" "joinOnly" "zoneSpread" "redisUsers" "tlsSecret" "probe" -}}
 {{- range $key, $value := .Values }}
 {{- if hasKey $known $key }}
 {{- range $inner, $_ := $value }}

@@ -7,8 +7,8 @@ metadata:
   labels: {{- include "dd-redis.selector" . | nindent 4 }}
 spec:
   serviceName: {{ .Values.name }}-nodes
-  replicas: {{ include "dd-redis.replicas" . }}
-  # A new cluster only starts once all its nodes are running.
+  replicas: {{ include "dd-redis.currentReplicas" . }}
+  # A new cluster only starts once all its pods are running.
   podManagementPolicy: Parallel
   # With an explicit partition, a pod that is deleted during a stalled rollout gets the new template.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
@@ -54,7 +54,7 @@ spec:
             - "--cluster={{ .Values.cluster }}"
             - --node=$(POD_NAME)
             - --nodes={{ int .Values.nodes }}
-            - --seed={{ .Values.name }}-nodes:7400
+            - --seed={{ include "dd-redis.seeds" . }}
             - --secret-file=/secrets/cluster-secret
             - --redis=[::]:{{ include "dd-redis.ordinaryPort" . }}
             {{- if .Values.redisUsers }}
@@ -75,9 +75,6 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            {{- if ne (toString .Values.bootstrapWithAll) "false" }}
-            - {name: DD_NODE_BOOTSTRAP_WITH_ALL, value: "true"}
-            {{- end }}
             {{- /* These are variables, so that the same option in extraArgs overrides them. */}}
             {{- if (.Values.primary).default }}
             - {name: DD_NODE_ACKNOWLEDGE, value: disk}
@@ -98,7 +95,7 @@ spec:
             {{- end }}
           # Passes once the node has caught up and reaches its peers, which may take indefinitely.
           startupProbe:
-            {{- $others := sub (min .Values.nodes (include "dd-redis.replicas" .)) 1 }}
+            {{- $others := sub .Values.nodes 1 }}
             httpGet: {path: "/readyz?peers={{ min (int .Values.startupPeers) $others }}", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5

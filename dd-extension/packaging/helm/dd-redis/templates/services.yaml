@@ -50,7 +50,7 @@ spec:
     - {name: redis-primary, port: 6380, targetPort: redis-primary}
 {{- end }}
 ---
-# Resolves to all pods. The nodes use it as their seed.
+# Resolves to all pods, and gives each a name of its own. The nodes use these as their seeds.
 apiVersion: v1
 kind: Service
 metadata:

@@ -133,6 +133,16 @@ pub(super) fn test(sandbox: &Sandbox, node: &Path) -> Result<()> {
         eventually 'redis-cli -h n3 get greeting | grep hello'"#,
     )?;
     step(
+        "an upgrade leaves a node with a removed option running",
+        r#"options=/etc/dd-node/dd-node.toml
+        process() { on 3 'systemctl show --value --property MainPID dd-node'; }
+        old=$(process); on 3 "echo 'bootstrap-with-all = true' >> $options"
+        fails on 3 'dpkg --install /mnt/*.deb'
+        [ $(process) = $old ]; redis-cli -h n3 get greeting | grep hello
+        on 3 "sed -i /^bootstrap-with-all/d $options; dpkg --configure dd-node"
+        [ $(process) != $old ]; eventually 'redis-cli -h n3 get greeting | grep hello'"#,
+    )?;
+    step(
         "a misspelt option fails the restart",
         "on 3 'echo \"max_memry = 1\" >> /etc/dd-node/dd-node.toml'
         fails on 3 'systemctl restart dd-node'",

@@ -94,7 +94,6 @@ impl Hosts {
         let network = Network::new(NODES.len())?;
         let mut cluster = Cluster::prepare(Settings {
             program: Some(program.clone()),
-            size: Some(NODES.len()),
             disks: true,
             relays: false,
             fast_probes: false,

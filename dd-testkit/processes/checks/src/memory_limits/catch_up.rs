@@ -288,7 +288,6 @@ pub(super) fn growth(run: &Run) -> Result<()> {
         NEW.into_iter()
             .for_each(|new| nodes.cluster.set_link_rate(at, new, Some(RATE)));
     }
-    nodes.setup.nodes += NEW.len();
     nodes.spawn(&NEW)?;
     let mut loading = NEW.to_vec();
     let took = wait_until("the new nodes are ready", || {

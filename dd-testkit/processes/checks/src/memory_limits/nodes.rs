@@ -48,7 +48,7 @@ pub(super) fn holds_within(
     Ok(Some(began.elapsed()))
 }
 
-/// The configuration of a cluster. A new size or limit affects the nodes that start afterwards.
+/// The configuration of a cluster. A new limit affects the nodes that start afterwards.
 pub(super) struct Setup {
     pub(super) nodes: usize,
     /// Number of further nodes that get a certificate and an address, so that they can join later.
@@ -109,6 +109,7 @@ impl<'r> Nodes<'r> {
         let count = setup.nodes + setup.spare_nodes;
         let cluster = Cluster::prepare(Settings {
             nodes: count,
+            size: Some(setup.nodes),
             program: Some(setup.program.as_ref().unwrap_or(&run.program).clone()),
             options: setup.options.iter().map(ToString::to_string).collect(),
             disks: setup.has_disks,
@@ -157,7 +158,6 @@ impl<'r> Nodes<'r> {
         wrapper.extend(["sh", "-c", r#"exec "$@" 2>> "$0""#].map(OsString::from));
         wrapper.push(self.run.logs.join(format!("{}.log", NAMES[at])).into());
         self.cluster.settings.wrapper = wrapper;
-        self.cluster.settings.size = Some(setup.nodes);
         self.cluster.begin_with(at, |command| {
             command.args(["--max-memory", &setup.limit.to_string()]);
             if std::env::var_os("RUST_LOG").is_none() {

@@ -1,5 +1,6 @@
-//! The Deployment's pods, while their number changes.
+//! The pods of both workloads, while their number changes.
 
+use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::{Programs, manifest};
 
 /// More pods than the 16 addresses that a search dials at once.
 const CROWD: usize = 17;
-/// Longer than the 10 s after which a majority of waiting nodes may bootstrap a cluster.
+/// Longer than any delay of a bootstrap whose conditions hold.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(12);
 /// Time after its join at which a pod checks that its seeds list it.
 const LISTING_DELAY: Duration = Duration::from_secs(40);
@@ -45,6 +46,52 @@ pub(super) fn cycle(programs: &Programs) -> Result<()> {
     })?;
     pods.await_problems(&[])?;
     pods.ensure_majority()
+}
+
+/// A StatefulSet goes from 3 pods to 8 and back twice, the second time on the old volumes and in
+/// steps. No request fails, no write is lost, and no member stays behind.
+pub(super) fn cycle_with_volumes(programs: &Programs) -> Result<()> {
+    let mut pods = Pods::new(programs, manifest::stateful_set()?, 8)?;
+    pods.start(0..3)?;
+    pods.under_load(|pods| {
+        pods.start(3..8)?;
+        pods.await_members(8, 0)?;
+        pods.stop_cleanly(3..8)?;
+        pods.await_members(3, 0)?;
+
+        pods.start(3..8)?;
+        pods.await_members(8, 0)?;
+        pods.stop_cleanly(4..8)?;
+        pods.await_members(4, 0)?;
+        pods.stop_cleanly([3])?;
+        pods.await_members(3, 0)
+    })?;
+    pods.await_problems(&[])?;
+    pods.ensure_majority()
+}
+
+/// New pods of a StatefulSet start no cluster while a pod with the data is pending, and so is missing
+/// from DNS.
+pub(super) fn pending_pod(programs: &Programs) -> Result<()> {
+    let mut pods = Pods::new(programs, manifest::stateful_set()?, 5)?;
+    pods.start(0..3)?;
+    pods.under_load(|_| {
+        sleep(Duration::from_secs(1));
+        Ok(())
+    })?;
+    pods.stop(0..3)?;
+    for name in ["shop-0", "shop-1"] {
+        fs::remove_dir_all(pods.volume(name))?;
+    }
+
+    let new = [0, 1, 3, 4];
+    pods.spawn(new)?;
+    sleep(BOOTSTRAP_DELAY);
+    pods.await_log(0, "shop-2.shop-peers")?;
+    new.iter().try_for_each(|host| pods.ensure_unready(*host))?;
+    pods.start([2])?;
+    pods.await_ready(new)?;
+    pods.await_hits()
 }
 
 /// New pods start no cluster while the last of many addresses is silent, and log that address.

@@ -9,7 +9,7 @@ mod pods;
 mod polling;
 mod restarts;
 mod seed_name;
-pub(crate) mod switch;
+pub(crate) mod upgrade;
 
 use std::path::PathBuf;
 use std::thread::scope;
@@ -19,7 +19,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use dd_processes::cargo::{Profile, build};
 
-/// Check the `service` example through rollouts, autoscaling, resizing and lost pods. Needs root
+/// Check the `service` example through rollouts, autoscaling and lost pods. Needs root
 #[derive(Debug, Args)]
 pub(crate) struct Service {
     /// Only run the scenarios whose names contain this
@@ -53,10 +53,13 @@ const GROUPS: &[&[Scenario]] = &[
     &[
         ("an autoscaling cycle", autoscaling::cycle),
         ("the remedy for lost pods", operator::remove_lost_pods),
-        ("resizing by hand", operator::resize),
+        ("autoscaling with volumes", autoscaling::cycle_with_volumes),
         ("a pod that its seeds omit", autoscaling::unlisted_pod),
     ],
-    &[("a silent seed address", autoscaling::silent_address)],
+    &[
+        ("a silent seed address", autoscaling::silent_address),
+        ("a pending pod with the data", autoscaling::pending_pod),
+    ],
 ];
 
 impl Service {

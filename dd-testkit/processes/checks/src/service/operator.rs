@@ -1,8 +1,6 @@
 //! Runs the commands that the manual gives to an operator, with stand-ins for `kubectl`.
 
-use std::fs;
-
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use dd_processes::cluster::PollTimeout;
 use dd_testkit::process::node_command;
 
@@ -41,57 +39,6 @@ pub(super) fn remove_lost_pods(programs: &Programs) -> Result<()> {
     pods.ensure_majority()
 }
 
-/// A StatefulSet goes from 3 pods to 5 and back with the manual's commands.
-pub(super) fn resize(programs: &Programs) -> Result<()> {
-    let mut pods = Pods::new(programs, manifest::stateful_set()?, 5)?;
-    pods.start(0..3)?;
-    pods.under_load(|pods| {
-        change_stateful_set(pods, "DD_NODE_NODES=5")?;
-        pods.await_members(5, 0)
-    })?;
-    pods.await_problems(&[])?;
-    pods.under_load(|pods| {
-        change_stateful_set(pods, "--replicas 3")?;
-        pods.await_members(3, 2)?;
-        remove_members(pods)?;
-        change_stateful_set(pods, "DD_NODE_NODES=3")?;
-        pods.await_members(3, 0)
-    })?;
-    pods.await_problems(&["removed_member_awaited"])?;
-    pods.ensure_majority()
-}
-
-/// Does what Kubernetes would for the manual's block of commands that contains `text`.
-fn change_stateful_set(pods: &mut Pods, text: &str) -> Result<()> {
-    for line in documented("embedding.md", text)?.lines() {
-        match Vec::from_iter(line.split(' '))[..] {
-            ["kubectl", "set", "env", "statefulset/shop", variable] => {
-                let (name, value) = variable.split_once('=').context("no value")?;
-                pods.variables.insert(name.to_owned(), value.to_owned());
-                for host in pods.hosts().into_iter().rev() {
-                    pods.stop([host])?;
-                    pods.start([host])?;
-                }
-            }
-            ["kubectl", "scale", "statefulset/shop", "--replicas", count] => {
-                let (old, new) = (pods.hosts().len(), count.parse()?);
-                pods.start(old..new)?;
-                pods.stop(new..old)?;
-            }
-            ["kubectl", "delete", "pvc", ref claims @ ..] => {
-                for claim in claims {
-                    let pod = claim.strip_prefix("data-").context("an unknown claim")?;
-                    fs::remove_dir_all(pods.volume(pod))?;
-                }
-            }
-            // The commands above only return when they are done.
-            ["kubectl", "rollout", "status", ..] | ["kubectl", "wait", "--for", "delete", ..] => {}
-            _ => bail!("unexpected: {line}"),
-        }
-    }
-    Ok(())
-}
-
 /// Runs the commands of "Removing a member".
 fn remove_members(pods: &Pods) -> Result<()> {
     let commands = documented("embedding.md", "dd-node remove")?;
@@ -106,17 +53,22 @@ fn remove_members(pods: &Pods) -> Result<()> {
     let host = pods.spare_host();
     let mut admin = pods.start_server(ADMIN, &manifest::admin_pod()?)?;
     let timeout = PollTimeout::begin();
-    while !pods.client.probe(host, "/healthz") {
+    while !pods.client.probe(host, "/readyz") {
         timeout.wait(format_args!("dd-node is not ready:\n{}", pods.log(host)?))?;
     }
     let mut shell = node_command("bash");
     shell.args(["-ec", &format!("{KUBECTL}\n{}", script.join("\n"))]);
     shell.env("NODE", &pods.programs.node);
     shell.env("PODS", pods.names().join(" "));
-    let output = shell.env("DD_NODE_DATA", pods.volume(ADMIN)).output()?;
+    shell.envs(manifest::admin_pod()?);
+    shell.env("DD_NODE_DATA", pods.volume(ADMIN));
+    let output = shell
+        .env("DD_NODE_CONTROL", pods.control_socket())
+        .output()?;
     let errors = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success() && errors.is_empty(), "{errors}");
     signal_program(&admin, "TERM")?;
     ensure!(admin.end()?.success(), "{}", pods.log(host)?);
-    Ok(fs::remove_dir_all(pods.volume(ADMIN))?)
+    ensure!(!pods.volume(ADMIN).exists(), "the admin pod has kept data");
+    Ok(())
 }

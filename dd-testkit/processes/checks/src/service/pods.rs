@@ -85,6 +85,11 @@ impl Pods {
         self.directory.path().join(name)
     }
 
+    /// Returns the path that stands for the control socket of the admin pod.
+    pub(super) fn control_socket(&self) -> PathBuf {
+        self.directory.path().join("control")
+    }
+
     fn log_file(&self, host: usize) -> PathBuf {
         self.directory.path().join(format!("{host}.log"))
     }
@@ -120,6 +125,7 @@ impl Pods {
             match &**value {
                 "/secrets/cluster" => command.env(variable, self.directory.path().join("secret")),
                 "/data" => command.env(variable, self.volume(name)),
+                "/data/control" => command.env(variable, self.control_socket()),
                 value => command.env(variable, value.replace(POD_NAME, name)),
             };
         }
@@ -192,7 +198,7 @@ impl Pods {
         let replies = Vec::from_iter(server.lines.iter());
         let is_ok = status.success() && !replies.iter().any(|it| it.starts_with("error"));
         ensure!(is_ok, "{replies:?}\n{}", self.log(self.spare_host())?);
-        Ok(fs::remove_dir_all(self.volume("shop-admin"))?)
+        Ok(())
     }
 
     /// Starts a pod with a slow link on each of `hosts`, and waits until they are loading the data

@@ -1,4 +1,4 @@
-//! Restarts, rollouts and stops of pods that don't autoscale.
+//! Restarts, rollouts and stops of pods.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) fn with_volumes(programs: &Programs) -> Result<()> {
 /// Pods without volumes keep their writes through a rollout, or exit with 1.
 pub(super) fn without_volumes(programs: &Programs) -> Result<()> {
     // The names come from host names here, and these are no valid node names.
-    let mut variables = manifest::fixed_deployment()?;
+    let mut variables = manifest::deployment()?;
     variables.remove("DD_NODE_NODE");
     variables.insert(
         "HOSTNAME".to_owned(),
@@ -60,12 +60,12 @@ pub(super) fn without_volumes(programs: &Programs) -> Result<()> {
     pods.signal(1, "TERM")?;
     let status = pods.await_exit(1)?;
     ensure!(status.code() == Some(1), "a pod lost writes, with {status}");
-    pods.await_log(1, "changes are lost")
+    pods.await_log(1, "they are lost")
 }
 
 /// A pod leaves its writes with a `dd-node` that has the same variables.
 pub(super) fn beside_server(programs: &Programs) -> Result<()> {
-    let mut variables = manifest::fixed_deployment()?;
+    let mut variables = manifest::deployment()?;
     variables.insert("DD_NODE_NODES".to_owned(), "2".to_owned());
     let mut pods = Pods::new(programs, variables.clone(), 1)?;
     variables.insert("DD_NODE_LISTEN".to_owned(), "0.0.0.0:7400".to_owned());
@@ -85,9 +85,9 @@ pub(super) fn beside_server(programs: &Programs) -> Result<()> {
     Ok(())
 }
 
-/// A pod obeys SIGTERM while it looks for its cluster, and leaves if it gets one while it loads.
+/// A pod obeys SIGTERM while it looks for its cluster, and while it loads.
 pub(super) fn before_readiness(programs: &Programs) -> Result<()> {
-    let mut pods = Pods::new(programs, manifest::fixed_deployment()?, 6)?;
+    let mut pods = Pods::new(programs, manifest::deployment()?, 6)?;
     pods.spawn([0])?;
     pods.await_log(0, "waiting")?;
     pods.stop([0])?;
@@ -96,7 +96,7 @@ pub(super) fn before_readiness(programs: &Programs) -> Result<()> {
     pods.fill()?;
     pods.under_load(|pods| {
         pods.start_loading(3..6)?;
-        pods.await_members(6, 0)?;
+        pods.await_members(3, 0)?;
         (3..6).try_for_each(|host| pods.ensure_unready(host))?;
         (3..6).try_for_each(|host| pods.signal(host, "TERM"))?;
         for host in 3..6 {

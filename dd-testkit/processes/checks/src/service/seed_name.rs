@@ -1,5 +1,5 @@
 //! Stands in for the headless Service: a hosts file in which the seed's name has the address of
-//! every pod, whether it is ready or not.
+//! every pod, whether it is ready or not, and each pod of a StatefulSet has a name of its own.
 
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};
@@ -16,7 +16,7 @@ export RESOLV_MULTI=on"#;
 const NAME: &str = "shop-peers";
 /// Each host has a line of this many bytes, whose first byte can comment it out. A change thus
 /// writes one byte, and a pod never reads half of it.
-const LINE_LENGTH: usize = 32;
+const LINE_LENGTH: usize = 48;
 
 pub(super) struct SeedName {
     file: PathBuf,
@@ -26,7 +26,7 @@ impl SeedName {
     /// Creates the files in `directory`. The name has no address yet.
     pub(super) fn new(directory: &Path, network: &Network) -> Result<Self> {
         let line = |host| {
-            let entry = format!("#{} {NAME}", network.address(host));
+            let entry = format!("#{} {NAME} shop-{host}.{NAME}", network.address(host));
             format!("{entry:width$}\n", width = LINE_LENGTH - 1)
         };
         let lines = String::from_iter((0..network.hosts()).map(line));
@@ -36,7 +36,7 @@ impl SeedName {
         Ok(Self { file })
     }
 
-    /// Adds the address of `host` to the name, or takes it away.
+    /// Adds the address of `host` to the names, or takes it away.
     pub(super) fn list(&self, host: usize, is_listed: bool) -> Result<()> {
         let mut file = File::options().write(true).open(&self.file)?;
         file.seek(SeekFrom::Start((host * LINE_LENGTH) as u64))?;

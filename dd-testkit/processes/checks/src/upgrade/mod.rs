@@ -6,6 +6,7 @@
 //! deletes what the other one wrote.
 
 mod load;
+mod package;
 mod primary;
 mod release;
 mod workload;
@@ -21,8 +22,9 @@ use dd_processes::LAST_RELEASE;
 use dd_processes::cargo::{Profile, build};
 use dd_processes::cluster::{Cluster, NODES, PollTimeout, Settings, fetch_json, info};
 
-use crate::service::{Programs, switch};
+use crate::service::{self, Programs};
 use load::{Load, Ready, Tally, send};
+use package::OptionsFile;
 use workload::{CACHE_PREFIX, Kind, SHARED_COUNTER, SHORT_TTL_MS, Workload, Write};
 
 const MB: u64 = 1_000_000;
@@ -47,14 +49,24 @@ pub(crate) struct Upgrade {
     /// Upgrade from this dd-node binary instead
     #[arg(long, value_name = "PATH", conflicts_with = "commit")]
     old: Option<PathBuf>,
-    /// First turn autoscaling on in a cluster of that commit's `service` example, and roll it back.
-    /// Needs root, and 0.1.7 or later
+    /// How the nodes are configured. Each setup gets a cluster of its own
+    #[arg(
+        long = "setup",
+        value_name = "SETUP",
+        value_enum,
+        value_delimiter = ','
+    )]
+    #[arg(default_values = ["disks", "memory", "package"])]
+    setups: Vec<Setup>,
+    /// First upgrade that commit's `service` example with its manifests, and roll it back. Needs
+    /// root, and 0.1.8 or later
     #[arg(long, conflicts_with = "old")]
     service: bool,
     /// Build the nodes like the tests, instead of for release
     #[arg(long)]
     debug: bool,
-    /// How many nodes have joined and left before the upgrade. Over 16 change the form of commits
+    /// How many nodes have joined and left before the upgrade. Over 16 change the form of commits.
+    /// Only for the setup `disks`
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     former_members: u64,
     /// What the store holds when the upgrade begins
@@ -75,6 +87,16 @@ pub(crate) struct Upgrade {
     /// Break a promise on purpose in the first step, to verify that the check fails
     #[arg(long = "break", value_name = "PROMISE", value_enum)]
     broken: Option<Promise>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Setup {
+    /// Each node has a data directory
+    Disks,
+    /// No node has a data directory
+    Memory,
+    /// With data directories, and the configuration file that the earlier commit documents
+    Package,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -111,46 +133,68 @@ impl Upgrade {
             Profile::Release
         };
         if self.service {
-            let old = release::with_service(&self.commit, profile)?;
+            let old = release::service(&self.commit, profile)?;
             let new = Programs {
                 service: build("service", profile)?,
                 node: build("dd-node", profile)?,
             };
-            switch::on_and_off(&old, &new)?;
+            service::upgrade::up_and_down(&self.commit, &old, &new)?;
         }
         let old = match &self.old {
             Some(old) => old.clone(),
             None => release::dd_node(&self.commit, profile)?,
         };
         let new = build("dd-node", profile)?;
+        for &setup in &self.setups {
+            println!("Setup: {setup:?}");
+            self.run_with(setup, &old, &new)
+                .with_context(|| format!("the setup {setup:?}"))?;
+        }
+        Ok(())
+    }
+
+    fn run_with(&self, setup: Setup, old: &Path, new: &Path) -> Result<()> {
+        let file = (setup == Setup::Package).then(|| OptionsFile::of_release(&self.commit));
+        let mut file = file.transpose()?;
+        let mut options = self.options();
+        options.extend(file.as_ref().map(OptionsFile::argument));
         let mut cluster = Cluster::prepare(Settings {
-            program: Some(old.clone()),
-            options: self.options(),
-            size: Some(NODES.len()),
+            program: Some(old.to_owned()),
+            options,
             secret: Some("upgrade"),
-            disks: true,
+            disks: setup != Setup::Memory,
             redis: true,
             status_pages: self.former_members > 0,
-            primary: primary::is_supported_by(&old)?,
+            primary: primary::is_supported_by(old)?,
             relays: false,
             fast_probes: false,
             ..Settings::default()
         })?;
-        self.up_and_down(&mut cluster, &old, &new)
+        self.up_and_down(&mut cluster, old, new, file.as_mut())
             .inspect_err(|_| cluster.settings.transcript.print())
     }
 
-    fn up_and_down(&self, cluster: &mut Cluster, old: &Path, new: &Path) -> Result<()> {
+    fn up_and_down(
+        &self,
+        cluster: &mut Cluster,
+        old: &Path,
+        new: &Path,
+        file: Option<&mut OptionsFile>,
+    ) -> Result<()> {
         cluster.spawn_all()?;
         for at in cluster.all() {
             cluster.ready_client(at)?;
         }
-        if self.former_members > 0 {
+        // Former members only change the files, and one cluster is enough to show that.
+        if self.former_members > 0 && cluster.settings.disks && file.is_none() {
             self.age(cluster).context("adding former members")?;
         }
         let mut workloads = Vec::from_iter((0..NODES.len()).map(|n| Workload::new(n, self.seed)));
         self.fill(cluster, &mut workloads)
             .context("filling the store")?;
+        if let Some(file) = file {
+            file.adapt_to(new)?;
+        }
         let mut last_id = 0;
         for (verb, program) in [("upgrade", new), ("roll back", old)] {
             cluster.settings.program = Some(program.to_owned());
@@ -301,13 +345,8 @@ impl Upgrade {
         cluster.ready_client(at)?;
         ready.set(Some(cluster.node(at)?.redis()?.to_owned()));
         let took = began.elapsed();
-        // The node would fetch its data from the others, which hides this from the clients.
-        for file in cluster.data(at).read_dir()? {
-            let name = file?.file_name();
-            ensure!(
-                !name.to_string_lossy().starts_with("aside-"),
-                "the node could not read its data file, and kept it as {name:?}"
-            );
+        if cluster.settings.disks {
+            ensure_nothing_is_aside(&cluster.data(at))?;
         }
         sleep(LOAD_TIME);
         Ok(took)
@@ -356,4 +395,17 @@ impl Upgrade {
         };
         send(&mut cluster.node(0)?.client()?, &[command]).map(drop)
     }
+}
+
+/// Fails if a node could not read its file in `data`. It would fetch its data from the others, which
+/// hides that from the clients.
+fn ensure_nothing_is_aside(data: &Path) -> Result<()> {
+    for file in data.read_dir()? {
+        let name = file?.file_name();
+        ensure!(
+            !name.to_string_lossy().starts_with("aside-"),
+            "the node could not read its data file, and kept it as {name:?}"
+        );
+    }
+    Ok(())
 }

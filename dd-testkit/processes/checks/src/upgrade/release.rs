@@ -7,19 +7,17 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use dd_processes::cargo::{self, Profile, root};
 
-use crate::service::Programs;
-
 /// Returns the `dd-node` of `revision`, which is built once and then kept in `target/upgrade`.
 pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
     let [node] = programs(revision, profile, [("--bin", "dd-node")])?;
     Ok(node)
 }
 
-/// Like [`dd_node`], but the same build also yields the `service` example.
-pub(super) fn with_service(revision: &str, profile: Profile) -> Result<Programs> {
+/// Returns the `service` example of `revision`. The same build yields its [`dd_node`].
+pub(super) fn service(revision: &str, profile: Profile) -> Result<PathBuf> {
     let targets = [("--bin", "dd-node"), ("--example", "service")];
-    let [node, service] = programs(revision, profile, targets)?;
-    Ok(Programs { service, node })
+    let [_, service] = programs(revision, profile, targets)?;
+    Ok(service)
 }
 
 /// Returns the path of each of `targets`, which are Cargo's option for its kind, and its name.

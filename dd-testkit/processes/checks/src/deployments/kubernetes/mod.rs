@@ -28,6 +28,10 @@ crash() {
 ask() { kubectl exec dd-redis-$1 -- dd-node "${@:2}"; }
 has_writes() { [ "$(cli $1 get writes)" = "$(cat ~/writes)" ] && [ "$(cli $1 dbsize)" = 501 ]; }
 intact() { rollout; for n in 0 1 2; do eventually "has_writes $n"; done; cli 1 incr writes > ~/writes; }
+has_members() {
+    [ $(kubectl get pod -l app.kubernetes.io/name=dd-node -o name | wc -l) = $1 ] &&
+        ask 0 status | grep "$1 of $1 up"
+}
 udp() { iptables $1 FORWARD -p udp --dport 7400 -j DROP; }
 fires() { curl -s localhost:9090/api/v1/alerts | jq -e ".data.alerts[] | select(.state == \"firing\" and .labels.alertname == \"$1\")"; }
 "#;
@@ -187,21 +191,24 @@ fn test_queue(sandbox: &Sandbox) -> Result<()> {
     queue.step(
         "grow, with a rolling restart and all options",
         &format!(
-            "change {},{},{},networkPolicy.enabled=true,zoneSpread=ScheduleAnyway
+            "change {},{},networkPolicy.enabled=true,zoneSpread=ScheduleAnyway
             kubectl get networkpolicy dd-redis; intact
             change {}; intact; eventually 'has_writes 4'",
-            deploying("nodes=5")?,
             deploying("joinOnly=true")?,
             deploying("probe=250")?,
-            deploying("replicas=0")?,
+            deploying("replicas=5")?,
         ),
     )?;
+    // No metrics server runs, so the autoscaler only follows its bounds.
     queue.step(
-        "shrink",
+        "an autoscaler keeps the size, grows and shrinks",
         &format!(
-            "{}; ask 3 leave; change nodes=3,probe=0; intact; {}",
-            deploying("-- dd-node leave")?,
-            deploying("delete pvc data-dd-redis-3")?,
+            "change {},replicas=0; eventually 'has_members 5'
+            change replicas=8; eventually 'has_members 8'; intact
+            change replicas=0,autoscaling.maxReplicas=3; eventually 'has_members 3'; intact
+            change autoscaling.maxReplicas=0,probe=0; intact
+            kubectl delete pvc data-dd-redis-{{3..7}}",
+            deploying("autoscaling.maxReplicas=")?,
         ),
     )?;
     queue.stop()

@@ -54,6 +54,19 @@ iptables -D FORWARD 1
 await_down 5
 eventually 'all_report "dd_problems{kind=\"cut_off\",severity=\"critical\"} 1"'"#;
 
+/// Creates the Deployment with an image that does not exist, and then corrects it. The broken pods
+/// stay, and keep the good one from starting a cluster.
+const MISSPELL: &str = r#"sed 's/image: shop/image: shpo/; s/IfNotPresent/Never/' deployment.yaml > misspelt.yaml
+kubectl apply -f services.yaml -f misspelt.yaml; eventually '[ $(addresses | wc -w) = 3 ]'
+kubectl apply -f deployment.yaml; eventually '[ $(addresses | wc -w) = 4 ]'
+eventually 'kubectl logs -l app=shop --ignore-errors --tail 20 | grep "scale it to 0"'
+fails kubectl rollout status deployment/shop --timeout 1s"#;
+
+/// Gives the Deployment a fixed size, as it may have had before it got an autoscaler.
+const FIX_SIZE: &str = r#"kubectl delete hpa shop
+sed '/^---/,$d; s/^spec:/spec:\n  replicas: 5/' deployment.yaml | kubectl apply -f -; settled 5
+sed '/^---/,$d' deployment.yaml > without-replicas.yaml"#;
+
 pub(in crate::deployments) fn test(sandbox: &Sandbox, program: &Path) -> Result<()> {
     let step = |name, script: &str| sandbox.step(name, &format!("{HELPERS}{script}"));
     let printed = |text| documented("embedding.md", text);
@@ -78,10 +91,18 @@ pub(in crate::deployments) fn test(sandbox: &Sandbox, program: &Path) -> Result<
     let remove = printed("dd-node remove")?;
 
     let script = format!(
-        "{}\nkubectl apply -f services.yaml -f deployment.yaml; settled 3",
-        printed("create secret")?
+        "{}\n{MISSPELL}\n{}\nsettled 3",
+        printed("create secret")?,
+        printed("deployment/shop --replicas 0")?,
     );
-    step("apply the Deployment", &script)?;
+    step("apply a broken Deployment, and repair it", &script)?;
+    let script = format!(
+        "{FIX_SIZE}\n{}\nkubectl apply -f deployment.yaml
+        [ $(kubectl get deployment shop -o 'jsonpath={{.spec.replicas}}') = 5 ]; settled 5
+        bounds 3; settled 3",
+        printed("set-last-applied")?,
+    );
+    step("hand a fixed size over to the autoscaler", &script)?;
     // No metrics server runs, so the autoscaler only follows its bounds.
     step(
         "scale from 3 to 8 to 3 under requests",
@@ -102,12 +123,12 @@ pub(in crate::deployments) fn test(sandbox: &Sandbox, program: &Path) -> Result<
         "kubectl delete -f deployment.yaml; eventually '[ -z \"$(kubectl get pod -o name)\" ]'
         rm ~/replies; kubectl apply -f stateful-set.yaml; settled 3",
     )?;
-    let script = format!("write\n{}\nsettled 5; intact", printed("DD_NODE_NODES=5")?);
-    step("grow it under requests", &script)?;
-    let script = format!(
-        "write\n{}\nawait_down 2\n{remove}\n{}\nsettled 3 removed_member_awaited; intact",
-        printed("--replicas 3")?,
-        printed("DD_NODE_NODES=3")?,
-    );
-    step("shrink it under requests", &script)
+    let cycle = "write; bounds 8; settled 8; bounds 3; settled 3; intact";
+    step("scale it from 3 to 8 to 3 under requests", cycle)?;
+    step("the same on the old volumes", cycle)?;
+    step(
+        "a rollout of five pods under requests",
+        "write; bounds 5; settled 5; kubectl rollout restart statefulset/shop
+        kubectl rollout status statefulset/shop; settled 5; bounds 3; settled 3; intact",
+    )
 }
