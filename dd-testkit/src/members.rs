@@ -1,12 +1,35 @@
 //! Runs many [`Swim`] instances in virtual time over a lossy network, to measure membership
 //! behaviour.
+//!
+//! The nodes have no replicas, so this module makes up their [store reports](StoreReport). A
+//! candidate has the data as soon as it is connected to a member, and the seeds lead nowhere in
+//! particular, as on a transport that can't check them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dd_gossip::{Member, MemberState, Membership, Message, NodeId, Region, Swim, SwimTiming, Time};
+use dd_gossip::{
+    Member, MemberState, Membership, Message, NodeId, NodeState, Region, Stage, StoreReport, Swim,
+    SwimTiming, Time,
+};
 
 use crate::Rng;
+
+/// How long after a change the stores report it.
+const REPORT_DELAY: Duration = Duration::from_millis(25);
+
+/// What we have last seen of a node.
+#[derive(Clone, Debug, Default)]
+struct Observed {
+    version: Option<u64>,
+    state: NodeState,
+    states: BTreeMap<NodeId, MemberState>,
+    /// The nodes in `states` that count as members.
+    members: BTreeSet<usize>,
+    /// Whether it has been a candidate, and has not earned its vote since.
+    lacks_vote: bool,
+    seeds_checked_at: Time,
+}
 
 /// A set of [`Swim`] nodes and the connections between them.
 #[derive(Debug)]
@@ -36,8 +59,9 @@ pub struct Members {
     pub delay_of: fn(&[u8]) -> Option<Duration>,
     /// Number of packets sent, and their total size in bytes.
     pub sent: (u64, u64),
-    /// Each node's last observed membership version and view of the members.
-    last: Vec<(Option<u64>, BTreeMap<NodeId, MemberState>)>,
+    last: Vec<Observed>,
+    /// When all stores report next.
+    report_at: Option<Time>,
     /// Log of view changes, as (time, observer, member, new state).
     pub changes: Vec<(Time, usize, NodeId, MemberState)>,
 }
@@ -62,6 +86,7 @@ impl Members {
             delay_of: |_| Some(Duration::from_millis(25)),
             sent: (0, 0),
             last: vec![Default::default(); count],
+            report_at: None,
             changes: Vec::new(),
         }
     }
@@ -103,7 +128,7 @@ impl Members {
         }
         swim = (self.configure)(swim);
         self.nodes[at] = Some(swim.in_region((self.region_of)(at)));
-        self.last[at].0 = None;
+        (self.last[at].version, self.last[at].lacks_vote) = (None, false);
         self.pump(at);
     }
 
@@ -119,6 +144,7 @@ impl Members {
     pub fn connect(&mut self, a: usize, b: usize) {
         let runs = self.nodes[a].is_some() && self.nodes[b].is_some();
         if a != b && runs && self.connections.insert((a.min(b), a.max(b))) {
+            self.report_soon();
             for (x, y) in [(a, b), (b, a)] {
                 let (now, name) = (self.now, Self::name(y));
                 if let Some(swim) = &mut self.nodes[x] {
@@ -144,6 +170,7 @@ impl Members {
     /// Breaks the connection between `a` and `b`.
     pub fn disconnect(&mut self, a: usize, b: usize) {
         if self.connections.remove(&(a.min(b), a.max(b))) {
+            self.report_soon();
             for (x, y) in [(a, b), (b, a)] {
                 let (now, name) = (self.now, Self::name(y));
                 if let Some(swim) = &mut self.nodes[x] {
@@ -182,37 +209,96 @@ impl Members {
         let until = self.now + wait;
         loop {
             let arrival = self.arrivals.keys().next().map(|(at, _)| *at);
-            let timers = self
-                .nodes
-                .iter()
-                .map(|n| n.as_ref().and_then(|n| n.poll_timeout()));
-            let timer = timers
-                .enumerate()
-                .filter_map(|(at, due)| Some((due?, at)))
+            let timer = (0..self.nodes.len())
+                .filter_map(|at| Some((self.due(at)?, at)))
                 .min();
-            match (arrival, timer) {
-                (Some(due), timer) if due <= until && timer.is_none_or(|(at, _)| due <= at) => {
-                    self.now = self.now.max(due);
-                    if let Some((_, (to, message))) = self.arrivals.pop_first() {
-                        self.arrive(to, &message);
-                    }
+            let dues = [arrival, timer.map(|(due, _)| due), self.report_at];
+            let Some(due) = dues.into_iter().flatten().min().filter(|due| *due <= until) else {
+                break;
+            };
+            self.now = self.now.max(due);
+            if arrival == Some(due) {
+                if let Some((_, (to, message))) = self.arrivals.pop_first() {
+                    self.arrive(to, &message);
                 }
-                (_, Some((due, at))) if due <= until => {
-                    self.now = self.now.max(due);
-                    self.with(at, |swim, now| swim.handle_timeout(now));
-                }
-                _ => break,
+            } else if self.report_at.take_if(|at| *at == due).is_some() {
+                self.report();
+            } else if let Some((_, at)) = timer {
+                self.run_timers(at);
             }
         }
         self.now = until;
     }
 
+    fn due(&self, at: usize) -> Option<Time> {
+        let dues = [
+            self.nodes[at].as_ref()?.poll_timeout(),
+            self.seed_check_at(at),
+        ];
+        dues.into_iter().flatten().min()
+    }
+
+    fn seed_check_at(&self, at: usize) -> Option<Time> {
+        let last = &self.last[at];
+        Some(last.seeds_checked_at + last.state.seed_check_interval?)
+    }
+
+    fn run_timers(&mut self, at: usize) {
+        if self.seed_check_at(at).is_some_and(|due| due <= self.now) {
+            self.last[at].seeds_checked_at = self.now;
+            self.with(at, |swim, now| swim.handle_seed_check(now, None));
+        } else {
+            self.with(at, |swim, now| swim.handle_timeout(now));
+        }
+    }
+
+    fn report_soon(&mut self) {
+        self.report_at.get_or_insert(self.now + REPORT_DELAY);
+    }
+
+    /// Gives each running node the report that its store would make.
+    fn report(&mut self) {
+        for at in 0..self.nodes.len() {
+            if self.nodes[at].is_none() {
+                continue;
+            }
+            let own = &self.last[at];
+            let peers =
+                Vec::from_iter((0..self.nodes.len()).filter(|it| self.is_connected(at, *it)));
+            let is_member = |it: &usize| {
+                own.members.contains(it) && self.last[*it].state.stage == Stage::Member
+            };
+            let members = || peers.iter().copied().chain([at]).filter(is_member);
+            let voters = Vec::from_iter(members().filter(|it| !self.last[*it].lacks_vote));
+            let listing = members().filter(|it| *it != at && self.last[*it].members == own.members);
+            let report = StoreReport {
+                voters: voters.iter().copied().map(Self::name).collect(),
+                compatible: peers.iter().copied().map(Self::name).collect(),
+                has_loaded: members().any(|it| it != at),
+                listed_by: listing.map(Self::name).collect(),
+                prepared_removal: own.state.pending_removal,
+                ..StoreReport::default()
+            };
+            // A vote takes a voter from every possible majority, or all members.
+            let size = own.members.len();
+            let may_vote = 2 * voters.len() >= size || members().count() == size;
+            let earns_vote = own.lacks_vote && is_member(&at) && may_vote;
+            if earns_vote || matches!(own.state.stage, Stage::Loading | Stage::Announced) {
+                self.report_soon();
+            }
+            self.last[at].lacks_vote &= !earns_vote;
+            self.with(at, |swim, now| swim.handle_store_report(now, report));
+        }
+    }
+
+    fn is_connected(&self, a: usize, b: usize) -> bool {
+        self.connections.contains(&(a.min(b), a.max(b)))
+    }
+
     fn arrive(&mut self, to: usize, message: &Message) {
         // While a message is in flight, its `to` field holds the sender.
         let from = message.to.clone();
-        let connected = Self::number(&from)
-            .is_some_and(|at| self.connections.contains(&(at.min(to), at.max(to))));
-        if connected {
+        if Self::number(&from).is_some_and(|at| self.is_connected(at, to)) {
             let handled = self.with(to, |swim, now| {
                 swim.handle_message(now, &from, &message.bytes)
             });
@@ -223,6 +309,29 @@ impl Members {
         }
     }
 
+    /// Records what has changed on node `at`.
+    fn observe(&mut self, at: usize) {
+        let (Some(swim), last) = (&self.nodes[at], &mut self.last[at]) else {
+            return;
+        };
+        let (version, state) = (Some(swim.version()), swim.state());
+        if (last.version, last.state) == (version, state) {
+            return;
+        }
+        let members = swim.members().into_iter();
+        let states: BTreeMap<_, _> = members.map(|member| (member.node, member.state)).collect();
+        for (node, state) in &states {
+            if last.states.get(node) != Some(state) {
+                self.changes.push((self.now, at, node.clone(), *state));
+            }
+        }
+        let members = states.iter().filter(|(_, state)| state.is_member());
+        last.members = members.filter_map(|(node, _)| Self::number(node)).collect();
+        last.lacks_vote |= matches!(state.stage, Stage::Loading | Stage::Announced);
+        (last.version, last.state, last.states) = (version, state, states);
+        self.report_soon();
+    }
+
     fn pump(&mut self, at: usize) {
         let Some(swim) = &mut self.nodes[at] else {
             return;
@@ -231,18 +340,7 @@ impl Members {
         while let Some(message) = swim.poll_message() {
             out.push(message);
         }
-        let (version, states) = &mut self.last[at];
-        if *version != Some(swim.version()) {
-            *version = Some(swim.version());
-            let members = swim.members().into_iter();
-            let now: BTreeMap<_, _> = members.map(|member| (member.node, member.state)).collect();
-            for (node, state) in &now {
-                if states.get(node) != Some(state) {
-                    self.changes.push((self.now, at, node.clone(), *state));
-                }
-            }
-            *states = now;
-        }
+        self.observe(at);
         for message in out {
             self.sent.0 += 1;
             self.sent.1 += message.bytes.len() as u64;

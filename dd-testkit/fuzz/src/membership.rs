@@ -6,7 +6,9 @@
 use std::hash::Hasher;
 use std::time::Duration;
 
-use dd_gossip::{MemberNotes, Membership, Message, ReaderMembership, Swim, SwimTiming, Time};
+use dd_gossip::{
+    MemberNotes, Membership, Message, ReaderMembership, StoreReport, Swim, SwimTiming, Time,
+};
 use dd_testkit::net::node;
 use siphasher::sip::SipHasher24;
 
@@ -28,6 +30,19 @@ fn swim(name: &str) -> Swim {
     Swim::new(node(name), address, 1, name == "a", timing, seed)
         .of_nodes(3)
         .in_region(region)
+}
+
+/// Returns the report of a store that is always up to date, so that candidates become members.
+fn report(membership: &dyn Membership) -> StoreReport {
+    let members = Vec::from_iter(membership.members().into_iter().map(|it| it.node));
+    StoreReport {
+        has_loaded: true,
+        voters: members.clone(),
+        listed_by: members,
+        compatible: NAMES.map(node).into(),
+        prepared_removal: membership.state().pending_removal,
+        ..StoreReport::default()
+    }
 }
 
 /// A node that is connected to all others.
@@ -62,6 +77,7 @@ impl Node {
         };
         let (membership, from) = (&mut self.membership, usize::from(*from) % NAMES.len());
         self.now = self.now + TICK * u32::from(*ticks);
+        membership.handle_store_report(self.now, report(&**membership));
         if membership.poll_timeout().is_some_and(|due| due <= self.now) {
             membership.handle_timeout(self.now);
         }

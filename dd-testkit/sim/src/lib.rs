@@ -18,3 +18,6 @@ pub mod sim;
 mod trace;
 
 pub use measure::{costs, fleet, partition, readers, regions, sites, wide};
+
+/// Minimum interval between a member's reports to its membership service, as in the store's driver.
+const REPORT_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);

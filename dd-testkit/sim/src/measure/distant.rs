@@ -5,8 +5,11 @@ use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dd_gossip::{Member, Membership, NodeId, Replica, Time, membership_frame, membership_message};
+use dd_gossip::{
+    Member, Membership, NodeId, NodeState, Replica, Time, membership_frame, membership_message,
+};
 
+use crate::REPORT_INTERVAL;
 use crate::measure::bottleneck::Bottleneck;
 
 /// A member list that never changes.
@@ -14,6 +17,10 @@ use crate::measure::bottleneck::Bottleneck;
 pub(crate) struct FixedMembers(pub(crate) Vec<Member>);
 
 impl Membership for FixedMembers {
+    fn state(&self) -> NodeState {
+        NodeState::default()
+    }
+
     fn members(&self) -> Vec<Member> {
         self.0.clone()
     }
@@ -30,9 +37,11 @@ pub(crate) struct Node {
     membership: Box<dyn Membership>,
     /// Indexes of the connected nodes.
     pub(crate) links: BTreeSet<usize>,
-    version: Option<u64>,
+    version: Option<(u64, NodeState)>,
     /// When the node's timer fires.
     due: Option<Time>,
+    /// From when the next input makes the replica report to the membership service.
+    report_at: Time,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,6 +124,7 @@ impl WanNetwork {
             links: BTreeSet::new(),
             version: None,
             due: None,
+            report_at: Time::ZERO,
         });
         for seed in seeds {
             self.dial(at, seed);
@@ -337,16 +347,20 @@ impl WanNetwork {
         let node = &mut self.nodes[at];
         let mut sent = Vec::new();
         node.membership.set_current(node.replica.is_current());
+        if node.replica.is_candidate() || node.report_at <= now {
+            node.report_at = now + REPORT_INTERVAL;
+            let report = node.replica.report_for_membership();
+            node.membership.handle_store_report(now, report);
+        }
         while let Some(message) = node.membership.poll_message() {
             sent.push((message.to, membership_frame(&message.bytes)));
         }
         let unwanted: Vec<NodeId> =
             std::iter::from_fn(|| node.membership.poll_unwanted()).collect();
         let mut members = Vec::new();
-        let version = node.membership.version();
+        let version = (node.membership.version(), node.membership.state());
         if node.version.replace(version) != Some(version) {
-            members = node.membership.members();
-            node.replica.set_members(now, &members);
+            members = node.replica.handle_membership(now, &*node.membership);
         }
         while node.replica.poll_event().is_some() {}
         let ready: Vec<NodeId> = node.replica.ready_peers().cloned().collect();

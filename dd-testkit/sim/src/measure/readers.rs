@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use crdt_core::{LwwRegister, ReplicaId};
-use dd_gossip::{ReaderMembership, Replica, Swim, SwimTiming, Time, UpdateError};
+use dd_gossip::{
+    Member, MemberState, ReaderMembership, Replica, Swim, SwimTiming, Time, UpdateError,
+};
 use dd_testkit::Rng;
 
 use crate::measure::config;
@@ -96,15 +98,27 @@ fn start(
     delays: (Duration, Duration),
 ) -> Result<WanNetwork, String> {
     let mut net = WanNetwork::new(move |a, b| delay(a, b, delays.0, delays.1));
+    let mut saved = Vec::new();
+    for at in 0..members {
+        let node = config(at, 0)?.node;
+        saved.push(Member::new(
+            node.clone(),
+            node.to_string(),
+            0,
+            MemberState::Down,
+        ));
+    }
     for at in 0..members + readers {
         let mut config = config(at, 0)?;
         config.peers.clear();
         let (node, seed) = (config.node.clone(), at as u64 + 1);
         let address = node.to_string();
         if at < members {
-            let swim = Swim::new(node, address, seed, at == 0, SwimTiming::default(), seed);
-            let replica = Replica::new(config, Time::ZERO);
-            net.start(replica, Box::new(swim), 0..at.min(1))?;
+            // The members write from the start, which candidates could not.
+            let swim =
+                Swim::new(node, address, seed, false, SwimTiming::default(), seed).resume(&saved);
+            let replica = Replica::start(config, &swim, None, Time::ZERO);
+            net.start(replica, Box::new(swim), 0..at)?;
         } else {
             let membership = ReaderMembership::new(node, address, seed);
             let replica = Replica::reader(config, None, Time::ZERO);

@@ -96,7 +96,6 @@ impl Sites {
             let mut replica = Replica::joining(config(at)?, None, self.now());
             replica.advertise_app_feature();
             self.start(replica, self.members_of(at)?)?;
-            self.with(at, |replica, now| replica.handle_joined(now))?;
         }
         self.announce()
     }

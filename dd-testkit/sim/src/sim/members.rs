@@ -2,9 +2,9 @@
 //! network and passes the member list to its replica, like the real driver.
 //!
 //! A node joins through any running node. It starts its replica once it has learned the members, or
-//! in a third of the runs at once. It may leave, crash, be removed (explicitly or after a long
-//! downtime), and return as a new incarnation. Nodes that left permanently or were lost do not
-//! return.
+//! in a third of the runs at once, and becomes a member when it has loaded the data. It may leave,
+//! crash, be removed (explicitly or after a long downtime), and return as a new incarnation. Nodes
+//! that left permanently or were lost do not return.
 //!
 //! A removed node never removes others. If both sides of a partition removed each other, they would
 //! also declare each other's events final, and one side would lose its writes.
@@ -21,7 +21,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use crdt_core::kernel::DotStore;
 use dd_gossip::{
-    MemberState, Membership, NodeId, Swim, SwimTiming, Time, membership_frame, membership_message,
+    MemberState, Membership, NodeId, NodeState, Swim, SwimTiming, Time, membership_frame,
+    membership_message,
 };
 use dd_testkit::Rng;
 
@@ -69,9 +70,9 @@ struct NodeMembership {
     swim: Option<Swim>,
     /// Whether the replica still has to be started.
     starts: bool,
-    /// The last membership version that was handled, and whether the node had joined. `states`
-    /// holds the members at that version.
-    version: Option<(u64, bool)>,
+    /// The last membership version that was handled, and the node's own state. `states` holds the
+    /// members at that version.
+    version: Option<(u64, NodeState)>,
     states: BTreeMap<usize, MemberState>,
     generation: u64,
     /// The members known to the replica, including itself. `changes` counts the updates to this
@@ -96,8 +97,8 @@ impl Members {
     pub(super) fn new(seed: u64, nodes: usize, network: &mut Network) -> Self {
         let mut rng = Rng::new(seed.rotate_left(48) ^ 0x5EED);
         network.cap_delays(MAX_LINK_DELAY);
-        // With a configured cluster size one below the real one, any node that appears down is
-        // removed immediately, even if it is only partitioned.
+        // With a configured cluster size one below the real one, any node that stays down is
+        // removed, even if it is only partitioned.
         let configured_size = (seed / 8 % 4 == 3 && nodes > 2).then_some(nodes - 1);
         let timing = SwimTiming {
             probe: Duration::from_millis(400),
@@ -174,7 +175,8 @@ impl Members {
     }
 
     fn has_joined(&self, at: usize) -> bool {
-        self.lives[at].swim.as_ref().is_some_and(Swim::has_joined)
+        self.service(at)
+            .is_some_and(|it| it.state().stage.has_joined())
     }
 
     /// Returns true if a cluster exists, meaning that at least one node has joined.
@@ -307,7 +309,7 @@ impl World {
         Ok(())
     }
 
-    /// Has one node bootstrap a cluster if all running nodes are waiting to join one.
+    /// Restarts one node to bootstrap a cluster, if all running nodes are waiting to join one.
     pub(super) fn bootstrap_if_needed(&mut self) -> Result<(), String> {
         let Some(members) = self.members.as_mut().filter(|members| !members.is_there()) else {
             return Ok(());
@@ -315,10 +317,21 @@ impl World {
         let Some(first) = (0..members.lives.len()).find(|at| members.runs(*at)) else {
             return Ok(());
         };
-        if let Some(swim) = &mut members.lives[first].swim {
-            swim.found();
+        self.end_process(first);
+        self.restart_node(first)
+    }
+
+    /// Lets a candidate act on what its replica has just received.
+    pub(super) fn report_if_candidate(&mut self, at: usize) -> Result<(), String> {
+        let replica = self.nodes[at].replica.as_ref();
+        if let (Some(members), Some(replica)) = (&mut self.members, replica)
+            && let Some(swim) = &mut members.lives[at].swim
+            && replica.is_candidate()
+        {
+            swim.handle_store_report(self.now, replica.report_for_membership());
+            return self.tick(at);
         }
-        self.tick(first)
+        Ok(())
     }
 
     /// Passes `arrival` to the membership protocol. Returns true if the replica does not need to
@@ -372,6 +385,9 @@ impl World {
                     return Ok(true); // superseded by a newer timer
                 }
                 life.timer = None;
+                if let Some(replica) = &self.nodes[at].replica {
+                    swim.handle_store_report(now, replica.report_for_membership());
+                }
                 swim.handle_timeout(now);
             }
             _ => return Ok(false),
@@ -411,7 +427,7 @@ impl World {
                 self.network.send_reliable(now, at, *to, frame);
             }
         }
-        let version = (swim.version(), swim.has_joined());
+        let version = (swim.version(), swim.state());
         let changed = life.version.replace(version) != Some(version);
         let due = swim.poll_timeout().filter(|due| {
             let timer = life.timer;
@@ -455,9 +471,9 @@ impl World {
         let present = states.iter().filter(|(_, state)| state.is_member());
         let present: BTreeSet<usize> = present.map(|(node, _)| *node).chain([at]).collect();
         let new: Vec<usize> = present.iter().copied().filter(|n| !is_member(n)).collect();
-        let starts =
-            (members.starts_early || swim.has_joined()) && std::mem::take(&mut life.starts);
-        self.tally.early_starts += u64::from(starts && !swim.has_joined());
+        let has_joined = swim.state().stage.has_joined();
+        let starts = (members.starts_early || has_joined) && std::mem::take(&mut life.starts);
+        self.tally.early_starts += u64::from(starts && !has_joined);
         if life.members != present {
             life.members = present;
             life.changes += 1;
@@ -492,8 +508,8 @@ impl World {
         };
         let before = replica.state();
         replica.handle_membership(now, membership);
-        if replica.is_caught_up() && !membership.has_joined() {
-            return Err(format!("node {at} is ready before it has joined"));
+        if replica.is_caught_up() && replica.is_empty_candidate() {
+            return Err(format!("node {at} is ready before it is a member"));
         }
         let counted = replica.nodes();
         let members = self.members.as_ref().map_or(0, |all| all.of(at).len());
@@ -606,7 +622,11 @@ impl World {
         let running = (0..members.lives.len()).filter(|at| members.has_joined(*at));
         let running = running.count();
         let life = &mut members.lives[at];
-        let Some(swim) = life.swim.as_mut().filter(|swim| swim.has_joined()) else {
+        let Some(swim) = life
+            .swim
+            .as_mut()
+            .filter(|swim| swim.state().stage.has_joined())
+        else {
             return Ok(());
         };
         if running < 3 || life.ends.is_some() {

@@ -161,7 +161,7 @@ impl World {
             self.now,
             1_700_000_000_000 + self.now.since_start().as_millis() as u64,
         );
-        let Some(replica) = &mut self.nodes[at].replica else {
+        let Some(replica) = self.nodes[at].writable() else {
             return Ok(());
         };
         let before = replica.state();

@@ -105,7 +105,7 @@ impl World {
     fn write_newer_value(&mut self, at: usize) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
         let (Some(Versions { rng, .. }), Some(replica)) =
-            (&mut self.versions, &mut self.nodes[at].replica)
+            (&mut self.versions, self.nodes[at].writable())
         else {
             return Ok(());
         };

@@ -94,6 +94,13 @@ pub(super) struct Node {
     pub(super) forgotten: u64,
 }
 
+impl Node {
+    /// Returns the replica if it accepts writes, which a new node only does once it is a member.
+    pub(super) fn writable(&mut self) -> Option<&mut Replica> {
+        self.replica.as_mut().filter(|it| !it.is_empty_candidate())
+    }
+}
+
 impl World {
     pub(super) fn new(seed: u64, options: Options, has_disks: bool) -> Self {
         let mut rng = Rng::new(seed);
@@ -291,7 +298,7 @@ impl World {
 
     fn call(&mut self, at: usize, op: Op) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
-        let Some(replica) = &mut self.nodes[at].replica else {
+        let Some(replica) = self.nodes[at].writable() else {
             return Ok(());
         };
         if self.deadlines.is_some() {
@@ -343,7 +350,7 @@ impl World {
         let ops = Op::transaction(&mut self.rng);
         let gives_up = self.rng.chance(10);
         let (now, wall) = (self.now, self.wall(at));
-        let Some(replica) = &mut self.nodes[at].replica else {
+        let Some(replica) = self.nodes[at].writable() else {
             return Ok(());
         };
         let id = replica.replica_id();
@@ -754,6 +761,7 @@ impl World {
             self.record_automatic_changes(at, &before)?;
         }
         self.pump(at, "input")?;
+        self.report_if_candidate(at)?;
         // A delivered frame frees space in the sender's window.
         if let Some(peer) = peer {
             self.pump(peer, "a link becoming writable")?;

@@ -55,7 +55,8 @@ pub fn cut_off(span: Duration) -> Result<HealOutcome, String> {
         let address = node.to_string();
         let swim = Swim::new(node, address, seed, at == 0, SwimTiming::default(), seed);
         let swim: Box<dyn Membership> = Box::new(swim.in_region(Some(region(at % REGIONS)?)));
-        net.start(Replica::new(config, Time::ZERO), swim, 0..at.min(1))?;
+        let replica = Replica::start(config, &*swim, None, Time::ZERO);
+        net.start(replica, swim, 0..at.min(1))?;
     }
     let writes = (span.as_secs() / WRITE_INTERVAL.as_secs()) as usize;
     for number in 0..writes {

@@ -72,7 +72,7 @@ impl Cluster {
         let address = format!("10.0.{}.{}:7400", at / 250, at % 250);
         let (node, timing) = (config.node.clone(), SwimTiming::default());
         let swim = Swim::new(node, address, 1, at == 0, timing, config.nonce);
-        let replica = Replica::new(config, self.net.now);
+        let replica = Replica::start(config, &swim, None, self.net.now);
         self.net.start(replica, Box::new(swim), 0..SEEDS.min(at))?;
         Ok(())
     }

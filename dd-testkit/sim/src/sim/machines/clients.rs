@@ -174,7 +174,7 @@ impl World {
         };
         let time = process.time(now);
         let store = process.store.as_mut();
-        let Some(store) = store.filter(|store| !store.replica.is_reader()) else {
+        let Some(store) = store.filter(|store| store.is_open) else {
             return Ok(());
         };
         self.clients.writes += 1;

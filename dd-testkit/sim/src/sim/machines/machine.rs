@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dd_gossip::{
-    Member, Membership, NodeId, ReaderMembership, Replica, StoreReport, Swim, SwimTiming, Time,
-    membership_frame,
+    Member, Membership, NodeId, NodeState, ReaderMembership, Replica, StoreReport, Swim,
+    SwimTiming, Time, membership_frame,
 };
 use dd_testkit::FaultyDisk;
 
+use crate::REPORT_INTERVAL;
 use crate::sim::machines::history::Node;
 use crate::sim::machines::store::{Store, WRITE_DELAY};
 use crate::sim::machines::wires::Input;
@@ -72,8 +73,10 @@ pub(super) struct Process {
     store_due: Option<Time>,
     /// The connection number for each connected node.
     pub(super) wires: BTreeMap<usize, u64>,
-    /// The last membership version that was handled, and whether the node had joined.
-    version: Option<(u64, bool)>,
+    /// The last membership version that was handled, and the node's own state.
+    version: Option<(u64, NodeState)>,
+    /// From when the next tick makes the store report to the membership service.
+    report_at: Time,
     has_store: bool,
     /// Whether the node began as the only member of its cluster, until its first store starts.
     pub(super) started_alone: bool,
@@ -131,7 +134,7 @@ impl Machine {
 
     /// Returns true if the machine holds no cluster state.
     pub(super) fn has_nothing(&self) -> bool {
-        self.members.is_empty() && self.replica().is_none()
+        self.members.is_empty() && self.replica().is_none_or(Replica::is_candidate)
     }
 
     pub(super) fn replica(&self) -> Option<&Replica> {
@@ -199,7 +202,7 @@ impl World {
         let members = membership.members();
         let members = members.iter().filter(|member| member.state.is_member());
         machine.process = Some(Process {
-            started_alone: membership.has_joined() && members.count() == 1,
+            started_alone: membership.state().stage.has_joined() && members.count() == 1,
             began: self.now,
             uncounted: Duration::ZERO,
             last_tick: Time::ZERO,
@@ -208,6 +211,7 @@ impl World {
             store_due: None,
             wires: BTreeMap::new(),
             version: None,
+            report_at: Time::ZERO,
             has_store: begin != StartRole::Joiner,
         });
         self.tick(at)?;
@@ -297,21 +301,21 @@ impl World {
             return Ok(false);
         };
         let time = process.time(now);
+        if let Some(store) = &process.store
+            && (store.replica.is_candidate() || process.report_at <= time)
+        {
+            process.report_at = time + REPORT_INTERVAL;
+            let report = store.replica.report_for_membership();
+            process.membership.handle_store_report(time, report);
+        }
         if process
             .membership
             .poll_timeout()
             .is_some_and(|due| due <= time)
         {
-            if let Some(store) = &process.store {
-                let report = store.replica.report_for_membership();
-                process.membership.handle_store_report(time, report);
-            }
             process.membership.handle_timeout(time);
         }
-        let version = (
-            process.membership.version(),
-            process.membership.has_joined(),
-        );
+        let version = (process.membership.version(), process.membership.state());
         let has_changed = process.version.replace(version) != Some(version);
         let messages = std::iter::from_fn(|| process.membership.poll_message());
         let messages: Vec<_> = messages.collect();
@@ -340,7 +344,7 @@ impl World {
         };
         let time = process.time(now);
         let members = process.membership.members();
-        let may_start = self.setting.starts_early || process.membership.has_joined();
+        let may_start = self.setting.starts_early || process.membership.state().stage.has_joined();
         match &mut process.store {
             Some(store) => {
                 store.replica.handle_membership(time, &*process.membership);
@@ -349,6 +353,7 @@ impl World {
             None if process.has_store && may_start => self.start_store(at)?,
             None => {}
         }
+        self.serve_if_admitted(at)?;
         self.check_removals(at, &members)
     }
 }

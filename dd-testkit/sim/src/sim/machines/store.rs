@@ -22,6 +22,10 @@ pub(super) struct Store {
     pub(super) write_at: Option<Time>,
     pub(super) began: Time,
     damage: Option<Damage>,
+    /// Whether it accepts writes. A new node only does once it is a member.
+    pub(super) is_open: bool,
+    /// Whether it has made the writes with which each process starts.
+    has_announced: bool,
     pub(super) tickets: Counter,
 }
 
@@ -57,7 +61,7 @@ impl World {
         let written = opened.log.forget_vote();
         written.map_err(|error| format!("the disk of {name}: {error}"))?;
         let config = Config {
-            bootstrap: process.membership.has_begun(),
+            bootstrap: process.membership.state().has_bootstrapped,
             timing: setting.timing(),
             ..Config::new(
                 cluster,
@@ -76,22 +80,9 @@ impl World {
         let mut replica = Replica::start_with(config, &*process.membership, options, time);
         replica.set_backlog_limits(crate::sim::backlogs::limits(nonce));
         replica.handle_membership(time, &*process.membership);
-        self.tally.early_starts += u64::from(!process.membership.has_joined());
+        self.tally.early_starts += u64::from(!process.membership.state().stage.has_joined());
         for other in process.wires.keys() {
             replica.handle_connected(time, &names[*other]);
-        }
-        if !is_reader {
-            let written = replica
-                .own(time, ONLINE)
-                .and_then(|()| replica.expire_idle(time, wall, CART.as_bytes(), Some(IDLE)))
-                .and_then(|()| {
-                    let key = [ONLINE, name.as_str().as_bytes(), b"/here"].concat();
-                    replica.update::<Set, _, UpdateError>(time, wall, &key, |set| {
-                        set.insert(&nonce);
-                        Ok(())
-                    })
-                });
-            written.map_err(|error| error.to_string())?;
         }
         machine.has_run = true;
         process.store = Some(Store {
@@ -100,9 +91,40 @@ impl World {
             write_at: Some(time + WRITE_DELAY),
             began: now,
             damage: None,
+            is_open: false,
+            has_announced: false,
             tickets: Counter::new(setting.tickets.unwrap_or(Supply::Stock)),
         });
         Ok(())
+    }
+
+    /// Opens the store of node `at` to clients once it is a member, and writes its owned key.
+    pub(super) fn serve_if_admitted(&mut self, at: usize) -> Result<(), String> {
+        let (now, wall) = (self.now, self.wall(at));
+        let Some(process) = &mut self.machines[at].process else {
+            return Ok(());
+        };
+        let time = process.time(now);
+        let is_member = |it: &&mut Store| !it.replica.is_reader() && !it.replica.is_candidate();
+        let Some(store) = process.store.as_mut().filter(is_member) else {
+            return Ok(());
+        };
+        store.is_open = true;
+        if std::mem::replace(&mut store.has_announced, true) {
+            return Ok(());
+        }
+        let replica = &mut store.replica;
+        let key = [ONLINE, replica.node().as_str().as_bytes(), b"/here"].concat();
+        replica
+            .own(time, ONLINE)
+            .and_then(|()| replica.expire_idle(time, wall, CART.as_bytes(), Some(IDLE)))
+            .and_then(|()| {
+                replica.update::<Set, _, UpdateError>(time, wall, &key, |set| {
+                    set.insert(&wall);
+                    Ok(())
+                })
+            })
+            .map_err(|error| error.to_string())
     }
 
     /// Returns the store of node `at` if it is serving clients.
@@ -111,7 +133,7 @@ impl World {
         let is_awake = machine.is_awake();
         let process = machine.process.as_mut().filter(|_| is_awake)?;
         let store = process.store.as_mut();
-        store.filter(|store| !store.replica.is_reader())
+        store.filter(|store| store.is_open)
     }
 
     /// Runs the store's part of the driver loop. `is_due` is true if a timer has fired.
@@ -128,9 +150,9 @@ impl World {
         if is_due {
             store.replica.handle_timeout(time);
         }
-        if store.replica.is_caught_up() && !process.membership.has_joined() {
+        if store.replica.is_caught_up() && !store.is_open && !store.replica.is_reader() {
             let node = store.replica.node();
-            return Err(format!("{node} is ready before it has joined"));
+            return Err(format!("{node} is ready before it is a member"));
         }
         process.membership.set_current(store.replica.is_current());
         while let Some(event) = store.replica.poll_event() {
@@ -198,18 +220,13 @@ impl World {
             store.write_at = Some(time + WRITE_DELAY);
             return Ok(());
         }
-        if !store.replica.is_reader() {
-            machine.members = process
-                .membership
-                .members()
-                .iter()
-                .map(Member::kept)
-                .collect();
-            machine.incomplete_for = store.replica.incomplete_for(time).unwrap_or_default();
-        }
         let written = store.log.commit(&snapshot);
         let written = written.map_err(|error| format!("the disk of {}: {error}", machine.name))?;
         store.replica.handle_kept(time, &written);
+        if let Some(members) = store.replica.members_to_save(&process.membership.members()) {
+            machine.members = members.iter().map(Member::kept).collect();
+            machine.incomplete_for = store.replica.incomplete_for(time).unwrap_or_default();
+        }
         machine.keeps_start |= !store.replica.is_reader();
         Ok(())
     }
@@ -231,6 +248,7 @@ impl World {
         store.replica = store.replica.reset(incarnation, nonce, time);
         store.replica.set_wall(time, wall);
         store.replica.handle_membership(time, &*process.membership);
+        store.is_open &= !store.replica.is_candidate();
         for other in process.wires.keys() {
             store.replica.handle_connected(time, &names[*other]);
         }

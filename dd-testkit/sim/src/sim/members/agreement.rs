@@ -52,6 +52,8 @@ impl World {
                     "no agreement on {what} long after healing: {wrong}"
                 ));
             }
+            // Candidates whose members are all gone only search again after a while.
+            self.bootstrap_if_needed()?;
             self.restore_connections();
             self.pass(Duration::from_millis(500))?;
         }
@@ -68,7 +70,10 @@ impl World {
             let states = &members.lives[*at].states;
             let alive = states.iter().filter(|(_, state)| state.is_alive());
             let alive: BTreeSet<usize> = alive.map(|(node, _)| *node).collect();
-            let works = self.nodes[*at].replica.is_some();
+            let works = self.nodes[*at]
+                .replica
+                .as_ref()
+                .is_some_and(|it| !it.is_candidate());
             (alive != running || !works).then(|| format!("to n{at}: {states:?}"))
         });
         wrong.map(|wrong| format!("{wrong}; running nodes: {running:?}"))
