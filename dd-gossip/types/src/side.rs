@@ -126,10 +126,10 @@ impl Side {
     /// does the same.
     ///
     /// Only the missing members can vote there, and nodes that join them earn no vote without a
-    /// majority. Our own members without a vote make no difference. A tie goes to the side that
-    /// `has_first` name among our voters and the missing members.
-    pub fn voters_to_remove_a_member(self, has_first: bool) -> usize {
-        (self.missing() + usize::from(!has_first)).max(1)
+    /// majority. Our own members without a vote make no difference. A tie removes nobody, because
+    /// the other half may have a list with one member more or less, and be a majority of that.
+    pub fn voters_to_remove_a_member(self) -> usize {
+        self.missing() + 1
     }
 
     fn missing(self) -> usize {

@@ -137,8 +137,7 @@ impl Swim {
             ends_at,
             probes,
             asked: BTreeMap::new(),
-            // A side of exactly half needs all of its members.
-            missing: Side::majority_of(self.states.members.len()).min(side.len()),
+            missing: Side::majority_of(self.states.members.len()),
             node,
         };
         for peer in side {
