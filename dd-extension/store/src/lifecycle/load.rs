@@ -31,7 +31,12 @@ pub(super) async fn wait_until_loaded(
     while timeout(CHECK_INTERVAL, store.ready()).await.is_err() {
         let progress = |it: &Replica| {
             let awaits_admission = it.has_cluster_data() && it.connected_members() > 0;
-            (it.counts().events_received, awaits_admission)
+            // Events only count once a whole value has arrived, and pushes are no part of the load.
+            let frames = &it.counts().received;
+            (
+                frames.exchange.bytes + frames.comparison.bytes,
+                awaits_admission,
+            )
         };
         let (now_received, awaits_admission) = store.inner.replica.read(progress).await;
         let state = store.readiness();

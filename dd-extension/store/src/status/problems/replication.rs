@@ -88,7 +88,7 @@ impl Diagnosis<'_> {
             );
             let remedy = "Start one of them, or fix the network. If they are gone for good, give \
                 up their data: remove them with `dd-node remove` (`Cluster::remove` in Rust), or \
-                restart this node if its member list is static";
+                restart this node without them in its static member list";
             self.report(ProblemKind::CatchingUp, text, remedy);
         } else if !status.replica.caught_up {
             let text = "this node has not caught up with the others yet".to_owned();
