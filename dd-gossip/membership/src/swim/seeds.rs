@@ -17,7 +17,7 @@ use crate::Stage;
 
 /// The interval between checks while their result is needed, or may change. Each one queries DNS.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval doubles up to this one while no node connects.
+/// The interval doubles up to this one while no new node connects.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a single node looks for a candidate among its seeds before it refuses it. That allows
 /// for a few checks.
@@ -28,7 +28,7 @@ const BARRING_DELAY: Duration = Duration::from_secs(3);
 pub(super) struct Seeds {
     /// When the last check ended. `None` before the first.
     checked_at: Option<Time>,
-    /// When a node last connected, which may be one that a seed leads to.
+    /// When a new node last connected, which may be one that a seed leads to.
     pub(super) connected_at: Time,
     /// Whether the transport can't tell where its seeds lead.
     pub(super) are_opaque: bool,
