@@ -142,7 +142,8 @@ impl Swim {
         }
         if present < nodes {
             return Err(format!(
-                "only {present} of {nodes} nodes have met, including this one. Start the others"
+                "only {present} of {nodes} nodes have met, including this one. Start the others. \
+                 If they are gone for good, {OVERRIDE}"
             ));
         }
         let named = BTreeSet::from_iter(seeds.named().chain([&self.local])).len();

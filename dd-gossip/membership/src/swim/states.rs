@@ -51,10 +51,12 @@ impl Swim {
                 .or_insert(Downtime { since, logged });
         }
         // Keep the regions of connected nodes, because a region arrives before the node's roster
-        // entry.
-        self.regions
-            .known
-            .retain(|node, _| self.roster.get(node).is_some() || self.connected.contains_key(node));
+        // entry. A candidate is not in its own roster.
+        self.regions.known.retain(|node, _| {
+            *node == self.local
+                || self.roster.get(node).is_some()
+                || self.connected.contains_key(node)
+        });
         let alive = |states: &[(NodeId, u64, MemberState)]| -> Vec<(NodeId, u64)> {
             let alive = states.iter().filter(|(.., state)| state.is_alive());
             alive
