@@ -13,7 +13,7 @@ use crate::program::{ALONE, command, run};
 fn the_history_start_in_the_status_can_be_restored() {
     let folder = tempfile::tempdir().unwrap();
     let (path, data) = (folder.path(), folder.path().to_str().unwrap());
-    let mut a = fast("a", &["--bootstrap", "--data", data, "--history", "1h"]);
+    let mut a = fast("a", &["--nodes=1", "--data", data, "--history", "1h"]);
     a.answers(&[
         ("set motd hello", "ok written"),
         ("persist", "ok persisted"),
@@ -60,7 +60,7 @@ fn admin_commands_reach_a_node_with_a_long_data_path() {
     let data = folder.path().join("d".repeat(200));
     // The second start finds the socket that the killed process left behind.
     for _ in 0..2 {
-        let mut a = fast("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
+        let mut a = fast("a", &["--nodes=1", "--data", data.to_str().unwrap()]);
         assert_eq!(a.ask("ready"), "ok ready");
         assert!(text(&data, &["members"]).starts_with("a  up"));
         a.kill();
@@ -78,7 +78,7 @@ mod slow {
     fn printed_keys_are_visible_and_survive_a_shell() {
         let folder = tempfile::tempdir().unwrap();
         let (path, data) = (folder.path(), folder.path().to_str().unwrap());
-        let mut a = fast("a", &["--bootstrap", "--data", data]);
+        let mut a = fast("a", &["--nodes=1", "--data", data]);
         let mut keys = [
             "$HOME `id`",
             "*",

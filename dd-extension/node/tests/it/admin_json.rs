@@ -35,7 +35,7 @@ fn replies_about_data_keep_their_json() {
     let folder = tempfile::tempdir().unwrap();
     let [data, backup] = ["a", "monday"].map(|name| folder.path().join(name));
     let [path, backup] = [&data, &backup].map(|path| path.to_str().unwrap());
-    let mut a = fast("a", &["--bootstrap", "--data", path, "--history", "1h"]);
+    let mut a = fast("a", &["--nodes=1", "--data", path, "--history", "1h"]);
     a.answers(&[("ready", "ok ready"), ("add hits 3", "ok 3")]);
 
     let values = json!({ "key": "hits", "values": ["pn_counter 3"] });
@@ -94,7 +94,7 @@ fn replies_about_data_keep_their_json() {
 fn replies_about_nodes_keep_their_json() {
     let folder = tempfile::tempdir().unwrap();
     let (data, path) = (folder.path(), folder.path().to_str().unwrap());
-    let a = fast("a", &["--bootstrap", "--data", path, "--region", "eu"]);
+    let a = fast("a", &["--nodes=1", "--data", path, "--region", "eu"]);
     let r = fast("r", &["--reader", "--seed", a.address()]);
     let members = json!([
         { "node": "a", "state": "up", "address": a.address(), "region": "eu" },
@@ -122,15 +122,12 @@ fn replies_about_nodes_keep_their_json() {
 fn the_status_names_commands_wherever_it_is_shown() {
     let folder = tempfile::tempdir().unwrap();
     let (data, path) = (folder.path(), folder.path().to_str().unwrap());
-    let mut a = fast(
-        "a",
-        &["--bootstrap", "--data", path, "--status", "127.0.0.1:0"],
-    );
+    let mut a = crate::first("a", &["--data", path, "--status", "127.0.0.1:0"]);
     let page = a.line();
     let page = page
         .trim_start_matches("page http://")
         .trim_end_matches('/');
-    let mut others = ["b", "c"].map(|name| fast(name, &["--seed", a.address()]));
+    let mut others = ["b", "c"].map(|name| fast(name, &[&a.invite()]));
     for other in &mut others {
         assert_eq!(other.ask("ready"), "ok ready");
     }

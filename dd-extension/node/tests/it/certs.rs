@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::program::{Program, run};
+use crate::program::{Program, command, run};
 
 fn run_strings(arguments: &[String]) -> (bool, String) {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -29,14 +29,14 @@ fn nodes_run_with_certificates_from_the_certs_command() {
     let own = |node: &str| {
         let [ca, cert, key] = ["ca.pem", &format!("{node}.pem"), &format!("{node}.key")]
             .map(|name| file(&folder, name));
-        ["--ca", &ca, "--cert", &cert, "--key", &key].map(str::to_owned)
+        ["--in-memory", "--ca", &ca, "--cert", &cert, "--key", &key].map(str::to_owned)
     };
-    let start = |node: &str, more: &[&str]| {
+    let node = |node: &str, more: &[&str]| {
         let own = own(node);
         let own: Vec<&str> = own.iter().map(String::as_str).collect();
-        Program::start(&[&own[..], more].concat())
+        command(&[&own[..], more].concat())
     };
-    let mut a = start("a", &["--bootstrap"]);
+    let mut a = Program::spawn_first(&mut node("a", &["--nodes=1"]), Program::spawn);
     assert!(
         a.first.starts_with("ok a of shop listens at "),
         "{}",
@@ -50,7 +50,7 @@ fn nodes_run_with_certificates_from_the_certs_command() {
     assert!(a.ask("renew").starts_with("ok valid for "));
     std::fs::write(&path, key.replace('\n', " ").replace("END", "EN")).unwrap();
     let answer = a.ask("renew");
-    let (success, stderr) = run_strings(&[&own("a")[..], &["--bootstrap".to_owned()]].concat());
+    let (success, stderr) = run_strings(&[&own("a")[..], &["--nodes=1".to_owned()]].concat());
     assert!(!success);
     let secret = &key.lines().nth(1).unwrap()[48..];
     let numbers = format!("{:?}", secret.as_bytes());
@@ -77,7 +77,7 @@ fn nodes_run_with_certificates_from_the_certs_command() {
     }
     assert!(certs(&folder, &["--replace", "a"]).0);
     assert!(a.ask("renew").starts_with("ok valid for "));
-    let mut b = start("b", &["--seed", a.address()]);
+    let mut b = Program::spawn(&mut node("b", &[&a.invite()]));
     assert!(b.first.starts_with("ok b of shop "));
     assert_eq!(b.ask("ready"), "ok ready");
 }
@@ -89,7 +89,7 @@ fn a_missing_certificate_error_explains_how_to_reissue_it() {
     assert!(success, "{stderr}");
     let [ca, cert, key] = ["ca.pem", "a.pem", "a.key"].map(|name| file(place.path(), name));
     std::fs::remove_file(&cert).unwrap();
-    let (success, stderr) = run(&["--ca", &ca, "--cert", &cert, "--key", &key, "--bootstrap"]);
+    let (success, stderr) = run(&["--ca", &ca, "--cert", &cert, "--key", &key, "--nodes=1"]);
     assert!(!success && stderr.contains(&cert), "{stderr}");
     assert!(stderr.contains("--replace NAME"), "{stderr}");
 }
@@ -114,14 +114,15 @@ mod slow {
         let token = file(place.path(), "token");
         std::fs::write(&token, format!("\u{feff}{}\r\n\r\n", made.first)).unwrap();
         let [ca, key] = ["ca.pem", "ca.key"].map(|name| file(&certs_folder, name));
-        let own = ["--authority", &ca, &key, "--node", "a"];
+        let own = ["--authority", &ca, &key, "--node", "a", "--in-memory"];
         let mut a =
-            Program::start(&[&own[..], &["--bootstrap", "--enrolment", "127.0.0.1:0"]].concat());
+            Program::first(&[&own[..], &["--nodes=1", "--enrolment", "127.0.0.1:0"]].concat());
         let seed = a.address().to_owned();
         let service = a.line().strip_prefix("enrolment ").unwrap().to_owned();
 
         let kept = file(place.path(), "identity");
         let enrol = [
+            "--in-memory",
             "--enrol",
             &service,
             "--token-file",
@@ -152,10 +153,11 @@ mod slow {
             // could store a certificate and later start without the token, hiding the bug.
             // `--until-input-ends` makes the node exit if it starts despite the mistake.
             let ends = ["--until-input-ends"];
-            let (success, stderr) = run(&[&enrol[..4], mistake, &ends].concat());
+            let (success, stderr) = run(&[&enrol[..5], mistake, &ends].concat());
             assert!(!success && stderr.contains(why), "{why}: {stderr}");
         }
-        let mut b = Program::start(&[&enrol[..], &["--seed", &seed]].concat());
+        let invitation = a.invite();
+        let mut b = Program::start(&[&enrol[..], &[&invitation]].concat());
         assert!(b.first.starts_with("ok b of shop "), "{}", b.first);
         assert_eq!(b.ask("leave"), "ok left");
         assert!(b.end().success());
@@ -163,8 +165,8 @@ mod slow {
         // The node restarts although its token is consumed and deleted, even without the enrolment
         // service.
         std::fs::remove_file(&token).unwrap();
-        for arguments in [&enrol[..], &["--identity", &kept]] {
-            let mut b = Program::start(&[arguments, &["--seed", &seed]].concat());
+        for arguments in [&enrol[..], &["--in-memory", "--identity", &kept]] {
+            let mut b = Program::start(&[arguments, &[&invitation]].concat());
             assert!(b.first.starts_with("ok b of shop "), "{}", b.first);
             assert_eq!(b.ask("leave"), "ok left");
             assert!(b.end().success());

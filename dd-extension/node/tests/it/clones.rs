@@ -8,13 +8,14 @@ use dd_testkit::free_address;
 use dd_testkit::process::Process;
 
 use crate::commands::{as_json, ask};
-use crate::fast;
 use crate::program::{Program, command, dev, wait_until};
+use crate::{fast, first};
 
-/// Starts a and b with data directories in `folder`, and a key. Node a has no seed.
+/// Starts a and b with data directories in `folder`, and a key.
 fn pair(folder: &Path) -> (Program, Program) {
-    let mut a = start("a", &folder.join("a"), &["--bootstrap"]);
-    let mut b = start("b", &folder.join("b"), &["--seed", a.address()]);
+    let mut a = first("a", &["--data", folder.join("a").to_str().unwrap()]);
+    let mut b = start("b", &folder.join("b"), &[&a.invite()]);
+    assert_eq!(b.ask("ready"), "ok ready");
     a.answers(&[("set motto production", "ok written")]);
     b.ask_until("get motto", |it| it.ends_with("production"));
     for node in [&mut a, &mut b] {
@@ -54,7 +55,7 @@ fn a_clone_stays_apart_and_says_so_with_or_without_seeds() {
         let address = free_address().unwrap().to_string();
         let options: &[&str] = match has_seed {
             true => &["--listen", &address, "--seed", &address],
-            false => &["--listen", &address, "--bootstrap"],
+            false => &["--listen", &address, "--nodes=1"],
         };
         // The second start has the same address as the first.
         for _ in 0..2 {
@@ -75,12 +76,12 @@ fn nodes_that_move_find_each_other_again() {
     let data = |name| folder.path().join(name);
     // Without seeds, a relies on the saved address of b.
     a.kill();
-    let mut a = start("a", &data("a"), &["--bootstrap"]);
+    let mut a = start("a", &data("a"), &["--nodes=1"]);
     a.ask_until("status", |status| status.contains("b:up:equal"));
 
     a.kill();
     b.kill();
-    let mut a = start("a", &data("a"), &["--bootstrap"]);
+    let mut a = start("a", &data("a"), &["--nodes=1"]);
     let _b = start("b", &data("b"), &["--seed", a.address()]);
     a.ask_until("status", |status| status.contains("b:up:equal"));
     assert!(!reports_no_seed(&data("b")));
@@ -144,8 +145,9 @@ fn a_clone_that_only_sees_its_sibling_waits_for_it_also_after_a_restart() {
 fn a_clone_on_the_address_of_a_former_member_stays_apart() {
     let folder = tempfile::tempdir().unwrap();
     let (mut a, _b) = pair(folder.path());
-    let mut c = start("c", &folder.path().join("c"), &["--seed", a.address()]);
+    let mut c = start("c", &folder.path().join("c"), &[&a.invite()]);
     let address = c.address().to_owned();
+    assert_eq!(c.ask("ready"), "ok ready");
     c.ask_until("get motto", |it| it.ends_with("production"));
     assert_eq!(c.ask("leave"), "ok left");
     assert!(c.end().success());

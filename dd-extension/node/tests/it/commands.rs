@@ -10,8 +10,8 @@ use dd_testkit::free_address;
 use dd_testkit::process::{Process, signal};
 use serde_json::{Value, json};
 
-use crate::fast;
 use crate::program::{Program, command, dev, run, terminal, wait_until};
+use crate::{fast, first};
 
 /// Runs an admin command against the node whose data directory is `folder`.
 pub(crate) fn ask(folder: &Path, words: &[&str]) -> Output {
@@ -42,7 +42,7 @@ fn a_printed_key_that_ends_with_a_star_selects_only_itself() {
     let folder = tempfile::tempdir().unwrap();
     let [data, backup] = ["a", "monday"].map(|name| folder.path().join(name));
     let (directory, backup) = (data.to_str().unwrap(), backup.to_str().unwrap());
-    let options = ["--bootstrap", "--data", directory, "--redis", "127.0.0.1:0"];
+    let options = ["--nodes=1", "--data", directory, "--redis", "127.0.0.1:0"];
     let mut a = fast("a", &options);
     let address = a.line().strip_prefix("redis ").unwrap().to_owned();
     assert_eq!(a.ask("ready"), "ok ready");
@@ -74,9 +74,8 @@ fn a_printed_key_that_ends_with_a_star_selects_only_itself() {
 fn a_node_that_left_waits_when_it_is_started_again() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("b");
-    let mut a = fast("a", &["--bootstrap"]);
-    let seed = a.address().to_owned();
-    let options = ["--seed", &seed, "--data", data.to_str().unwrap()];
+    let mut a = first("a", &[]);
+    let options = [&a.invite(), "--data", data.to_str().unwrap()];
     let mut b = fast("b", &options);
     assert_eq!(b.ask("set motd hello"), "ok written");
     assert_eq!(text(&data, &["leave"]), "left: b\n");
@@ -123,7 +122,7 @@ fn moment(pause: Duration) -> String {
 fn keys_are_restored_and_reverted_from_history() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
-    let history = ["--bootstrap", "--history", "7d", "--data"];
+    let history = ["--nodes=1", "--history", "7d", "--data"];
     let mut a = fast("a", &[&history[..], &[data.to_str().unwrap()]].concat());
     a.ask("set motd hello");
     assert_eq!(a.ask("persist"), "ok persisted");
@@ -167,7 +166,7 @@ fn keys_are_restored_and_reverted_from_history() {
 fn a_time_between_a_crash_and_the_restart_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
-    let history = ["--bootstrap", "--history", "7d", "--data"];
+    let history = ["--nodes=1", "--history", "7d", "--data"];
     let start = || fast("a", &[&history[..], &[data.to_str().unwrap()]].concat());
     let mut a = start();
     a.ask("set motd hello");
@@ -206,7 +205,7 @@ fn ask_at_terminal(folder: &Path, words: &[&str], line: &str) -> Output {
 fn irreversible_commands_prompt_at_a_terminal() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
-    let history = ["--bootstrap", "--history", "7d", "--data"];
+    let history = ["--nodes=1", "--history", "7d", "--data"];
     let mut a = fast("a", &[&history[..], &[data.to_str().unwrap()]].concat());
     a.ask("set motd hello");
     let backup = folder.path().join("monday");
@@ -236,8 +235,8 @@ fn irreversible_commands_prompt_at_a_terminal() {
 fn who_lists_the_writers_of_a_key() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
-    let mut a = fast("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
-    let mut b = fast("b", &["--seed", a.address()]);
+    let mut a = first("a", &["--data", data.to_str().unwrap()]);
+    let mut b = fast("b", &[&a.invite()]);
     a.ask_until("members", |members| members.contains("b up"));
     a.ask("insert tags red");
     b.ask("insert tags \"dark blue\"");
@@ -278,7 +277,7 @@ fn a_stale_socket_is_replaced_but_a_live_one_is_not() {
     a.ask("members");
     assert_eq!(text(&data, &["members"]).lines().count(), 1);
     let socket = data.join("dd-node.sock");
-    let other = ["--bootstrap", "--control", socket.to_str().unwrap()];
+    let other = ["--nodes=1", "--control", socket.to_str().unwrap()];
     let mut refused = command(&[&["--dev", "secret", "--node", "b"][..], &other].concat());
     let refused = refused.output().unwrap();
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -291,7 +290,7 @@ fn the_change_feed_serves_clients_with_the_token() {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     std::fs::write(&token, "\u{feff}0123456789abcdef\r\n").unwrap();
-    let options = ["--bootstrap", "--changes", "127.0.0.1:0", "--changes-token"];
+    let options = ["--nodes=1", "--changes", "127.0.0.1:0", "--changes-token"];
     let mut a = fast("a", &[&options[..], &[token.to_str().unwrap()]].concat());
     let address = a.line();
     let address = address.strip_prefix("changes http://").unwrap();
@@ -311,10 +310,10 @@ fn restoring_from_another_cluster_prints_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let [ours, theirs] = ["ours", "theirs"].map(|name| folder.path().join(name));
     let [ours, theirs] = [&ours, &theirs].map(|path| path.to_str().unwrap());
-    let mut other = fast("a", &["--cluster", "test", "--bootstrap", "--data", theirs]);
+    let mut other = fast("a", &["--cluster", "test", "--nodes=1", "--data", theirs]);
     assert_eq!(other.ask("set motd hello"), "ok written");
     assert_eq!(other.ask("persist"), "ok persisted");
-    let _own = fast("a", &["--bootstrap", "--data", ours]);
+    let _own = fast("a", &["--nodes=1", "--data", ours]);
     let restore = ["restore-keys", "", "--from", theirs, "--dry-run"];
     let output = ask(Path::new(ours), &restore);
     assert_eq!(stdout(&output), "motd\n");
@@ -328,7 +327,7 @@ fn the_backup_command_writes_a_file_or_a_directory() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let data = folder.path().join("a");
-    let mut a = fast("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
+    let mut a = fast("a", &["--nodes=1", "--data", data.to_str().unwrap()]);
     assert_eq!(a.ask("add hits 3"), "ok 3");
 
     // Back up to a single file. Truncating it anywhere makes it invalid.
@@ -350,7 +349,7 @@ fn the_backup_command_writes_a_file_or_a_directory() {
     assert!(run(&["verify", &whole]).0);
     let (success, why) = run(&["restore", &whole, &path("b"), "--node", "b"]);
     assert!(success, "{why}");
-    let mut b = fast("b", &["--bootstrap", "--data", &path("b")]);
+    let mut b = fast("b", &["--nodes=1", "--data", &path("b")]);
     assert_eq!(b.ask("get hits"), "ok pn_counter 3");
 
     // A backup directory also contains the member list. A non-empty directory is not overwritten.
@@ -423,7 +422,7 @@ fn control_characters_in_keys_and_values_are_escaped() {
     let data = folder.path().join("a");
     let key = "a\nWARN fake \u{1b}[31m\u{9b}1m";
     let typed = Value::from(key).to_string();
-    let options = dev("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
+    let options = dev("a", &["--nodes=1", "--data", data.to_str().unwrap()]);
     let mut a = Program::spawn(command(&options).stderr(Stdio::piped()));
     let log = BufReader::new(a.process.child.stderr.take().unwrap());
     let shown = r#""a\nWARN fake \u001b[31m\u009b1m""#;
@@ -467,7 +466,7 @@ fn binary_keys_can_be_passed_as_arguments() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let options = ["--data", data.to_str().unwrap(), "--redis", "127.0.0.1:0"];
-    let mut a = fast("a", &[&["--bootstrap"], &options[..]].concat());
+    let mut a = fast("a", &[&["--nodes=1"], &options[..]].concat());
     let redis = a.line().strip_prefix("redis ").unwrap().to_owned();
     let mut client = BufReader::new(TcpStream::connect(redis).unwrap());
     let mut command = |words: &[&[u8]]| {
@@ -540,7 +539,7 @@ fn a_token_generated_as_documented_is_accepted() {
         "--changes-token",
         file.to_str().unwrap(),
     ];
-    let mut a = fast("a", &[&["--bootstrap"][..], &options].concat());
+    let mut a = fast("a", &[&["--nodes=1"][..], &options].concat());
     let address = a.line();
     let address = address.strip_prefix("changes http://").unwrap();
     let address = address.strip_suffix("/changes").unwrap();
@@ -563,7 +562,7 @@ mod slow {
     fn admin_commands_find_a_node_by_its_data_directory() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("a");
-        let mut a = fast("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
+        let mut a = fast("a", &["--nodes=1", "--data", data.to_str().unwrap()]);
         let seed = a.address().to_owned();
         assert_eq!(a.ask("repeat 2500 add hits-{i} 1"), "ok 2500 times");
         assert_eq!(a.ask("set \"my motd\" hello"), "ok written");
@@ -646,9 +645,8 @@ mod slow {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("it's a.sock");
         let socket = socket.to_str().unwrap();
-        let mut a = fast("a", &["--bootstrap", "--control", socket]);
-        let seed = a.address().to_owned();
-        let mut b = fast("b", &["--seed", &seed]);
+        let mut a = first("a", &["--control", socket]);
+        let mut b = fast("b", &[&a.invite()]);
         a.ask_until("members", |members| members.contains("b up"));
         b.kill();
         a.ask_until("members", |members| members.contains("b down"));
@@ -680,14 +678,15 @@ mod slow {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("r.sock");
         let socket = socket.to_str().unwrap();
-        let mut a = fast("a", &["--bootstrap"]);
+        let mut a = first("a", &[]);
         let seed = a.address().to_owned();
         let mut r = fast("r", &["--reader", "--seed", &seed, "--control", socket]);
         assert_eq!(a.ask("set motd hello"), "ok written");
         r.ask_until("get motd", |motd| motd == "ok lww_register hello");
         // Other members list the read replica too.
         let own = folder.path().join("b");
-        let mut b = fast("b", &["--seed", &seed, "--data", own.to_str().unwrap()]);
+        let mut b = fast("b", &[&a.invite(), "--data", own.to_str().unwrap()]);
+        assert_eq!(b.ask("ready"), "ok ready");
         let line = format!("; r reader {} fed by a", r.address());
         b.ask_until("members", |members| {
             members.starts_with("ok 2 ") && members.ends_with(&line)
@@ -730,8 +729,8 @@ mod slow {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("a");
         let data = data.to_str().unwrap();
-        let mut a = fast("a", &["--bootstrap", "--history", "7d", "--data", data]);
-        let mut b = fast("b", &["--seed", a.address()]);
+        let mut a = first("a", &["--history", "7d", "--data", data]);
+        let mut b = fast("b", &[&a.invite()]);
         a.ask_until("members", |members| members.contains("b up"));
         b.kill();
         a.ask_until("members", |members| members.contains("b down"));

@@ -9,7 +9,7 @@ fn a_killed_node_starts_again_with_what_it_persisted() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let data = data.to_str().unwrap();
-    let arguments = dev("a", &["--bootstrap", "--data", data]);
+    let arguments = dev("a", &["--nodes=1", "--data", data]);
     for starts in 1..=3 {
         let mut node = Program::start(&arguments);
         assert_eq!(node.ask("add hits 1"), format!("ok {starts}"));
@@ -69,7 +69,7 @@ fn a_node_starts_from_a_backup_of_a_running_node() {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("monday");
     let copy = copy.to_str().unwrap();
-    let mut node = Program::start(&dev("a", &["--bootstrap"]));
+    let mut node = Program::start(&dev("a", &["--nodes=1"]));
     assert_eq!(node.ask("add hits 3"), "ok 3");
     let line = format!("backup {copy}");
     assert_eq!(node.ask(&line), format!("ok everything is in {copy}"));
@@ -80,7 +80,7 @@ fn a_node_starts_from_a_backup_of_a_running_node() {
     );
     assert_eq!(node.ask("add hits 1"), "ok 4");
     node.kill();
-    let mut node = Program::start(&dev("a", &["--bootstrap", "--data", copy]));
+    let mut node = Program::start(&dev("a", &["--nodes=1", "--data", copy]));
     assert_eq!(node.ask("get hits"), "ok pn_counter 3");
 }
 
@@ -89,7 +89,7 @@ fn a_live_data_directory_is_verified_and_restored_for_another_node() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (data, copy) = (path("a"), path("b"));
-    let mut node = Program::start(&dev("a", &["--bootstrap", "--data", &data]));
+    let mut node = Program::start(&dev("a", &["--nodes=1", "--data", &data]));
     assert_eq!(node.ask("add hits 3"), "ok 3");
     assert_eq!(node.ask("persist"), "ok persisted");
     let verify = || {
@@ -115,13 +115,13 @@ fn a_live_data_directory_is_verified_and_restored_for_another_node() {
     assert!(success, "{errors}");
     let (success, errors) = run(&["restore", &data, &copy, "--node", "b"]);
     assert!(!success && errors.contains("is not empty"), "{errors}");
-    let mut b = Program::start(&dev("b", &["--bootstrap", "--data", &copy]));
+    let mut b = Program::start(&dev("b", &["--nodes=1", "--data", &copy]));
     assert_eq!(b.ask("get hits"), "ok pn_counter 3");
     let staging = path("staging");
     let other = ["--node", "b", "--cluster", "staging"];
     let (success, errors) = run(&[&["restore", &data, &staging][..], &other].concat());
     assert!(success, "{errors}");
-    let start = ["--cluster", "staging", "--bootstrap", "--data", &staging];
+    let start = ["--cluster", "staging", "--nodes=1", "--data", &staging];
     let mut b = Program::start(&dev("b", &start));
     assert_eq!(b.ask("get hits"), "ok pn_counter 3");
 
@@ -137,7 +137,7 @@ fn a_stopping_node_leaves_a_restored_directory_alone() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (data, backup) = (path("a"), path("backup"));
-    let arguments = dev("a", &["--bootstrap", "--data", &data]);
+    let arguments = dev("a", &["--nodes=1", "--data", &data]);
     let mut node = Program::start(&arguments);
     assert_eq!(node.ask("add hits 3"), "ok 3");
     assert!(node.ask(&format!("backup {backup}")).starts_with("ok "));
@@ -171,7 +171,7 @@ fn a_stopping_node_does_not_remove_its_successors_control_socket() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (data, backup) = (path("a"), path("backup"));
-    let arguments = dev("a", &["--bootstrap", "--data", &data]);
+    let arguments = dev("a", &["--nodes=1", "--data", &data]);
     let mut old = Program::start(&arguments);
     assert!(old.ask(&format!("backup {backup}")).starts_with("ok "));
     old.signal("STOP");
@@ -206,7 +206,7 @@ mod slow {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("a");
         let path = data.to_str().unwrap();
-        let mut node = Program::start(&dev("a", &["--bootstrap", "--data", path]));
+        let mut node = Program::start(&dev("a", &["--nodes=1", "--data", path]));
         assert_eq!(node.ask("add hits 3"), "ok 3");
         assert_eq!(node.ask("persist"), "ok persisted");
         std::fs::remove_dir_all(&data).unwrap();
@@ -219,7 +219,7 @@ mod slow {
             assert!(begin.elapsed().as_secs() < 60, "{asked:?}");
         }
         node.kill();
-        let mut node = Program::start(&dev("a", &["--bootstrap", "--data", path]));
+        let mut node = Program::start(&dev("a", &["--nodes=1", "--data", path]));
         assert_eq!(node.ask("get hits"), "ok pn_counter 3");
     }
 }

@@ -34,7 +34,8 @@ fn certificates_are_served_before_there_is_a_cluster() {
     let token = authority.token(options).unwrap().as_str().to_owned();
     let [own, other, service] = [(); 3].map(|()| free_address().unwrap().to_string());
     // Neither node can bootstrap the cluster without the other.
-    let alike = ["--nodes", "2", "--seed", &format!("{own},{other}")].map(str::to_owned);
+    let seeds = format!("{own},{other}");
+    let alike = ["--in-memory", "--nodes", "2", "--seed", &seeds].map(str::to_owned);
     let a = ["--listen", &own, "--node", "a", "--enrolment", &service];
     let a = [&a[..], &["--authority", &certificate, &key]].concat();
     let pod = ["--listen", &other, "--enrol", &service, "--token", &token];
@@ -66,17 +67,26 @@ mod slow {
         let pods = token("pod-*", minute);
 
         let own = ["--authority", &certificate, &key, "--node", "a"];
-        let serves = ["--bootstrap", "--enrolment", "127.0.0.1:0"];
-        let mut a = Program::start(&[&own[..], &serves].concat());
+        let serves = ["--nodes=1", "--in-memory", "--enrolment", "127.0.0.1:0"];
+        let mut a = Program::first(&[&own[..], &serves].concat());
         assert!(a.first.starts_with("ok a of shop listens at "));
-        let seed = a.address().to_owned();
         let printed = a.line();
         let service = printed.strip_prefix("enrolment ").unwrap().to_owned();
 
-        let enrol = |token: &str| {
-            ["--enrol", &service, "--token", token, "--seed", &seed].map(str::to_owned)
+        let join = |invitation: &str, token: &str| {
+            [
+                "--in-memory",
+                "--enrol",
+                &service,
+                "--token",
+                token,
+                invitation,
+            ]
+            .map(str::to_owned)
         };
-        let arguments = enrol(&pods);
+        let seed = format!("--seed={}", a.address());
+        let enrol = |token: &str| join(&seed, token);
+        let arguments = join(&a.invite(), &pods);
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let mut one = Program::start(&arguments);
         let with_file = [
@@ -86,7 +96,7 @@ mod slow {
             "pod-x",
         ]
         .map(str::to_owned);
-        let other = ["--enrol", &service, "--seed", &seed];
+        let other = ["--in-memory", "--enrol", &service, &a.invite()];
         let with_file: Vec<&str> = with_file.iter().map(String::as_str).collect();
         let mut other = Program::start(&[&other[..], &with_file].concat());
         assert!(one.first.starts_with("ok pod-"), "{}", one.first);
@@ -144,7 +154,7 @@ mod slow {
             assert!(!success && stderr.contains(why), "{why}: {stderr}");
         }
         // A token for one name is single-use, even after that node has left.
-        let once = enrol(&token("b", minute));
+        let once = join(&a.invite(), &token("b", minute));
         let once: Vec<&str> = once.iter().map(String::as_str).collect();
         let mut b = Program::start(&once);
         assert!(b.first.starts_with("ok b of shop "));

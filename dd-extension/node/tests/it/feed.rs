@@ -35,7 +35,7 @@ mod slow {
     fn event_ids_stay_short_across_restarts_and_still_resume() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().to_str().unwrap();
-        let options = ["--bootstrap", "--data", data, "--status", "127.0.0.1:0"];
+        let options = ["--nodes=1", "--data", data, "--status", "127.0.0.1:0"];
         let mut id = String::new();
         for run in 0..20 {
             let mut a = fast("a", &options);

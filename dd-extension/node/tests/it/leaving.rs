@@ -1,15 +1,13 @@
 //! Leaving a cluster whose other members are unreachable.
 
-use crate::fast;
-use crate::program::{ALONE, Program};
-use crate::program::{command, wait_until};
+use crate::program::{ALONE, Program, command};
+use crate::{fast, first};
 
 #[test]
 fn leave_is_refused_until_forced_while_no_member_has_the_writes() {
-    let mut a = fast("a", &["--bootstrap"]);
-    let seed = a.address().to_owned();
-    let mut b = fast("b", &["--seed", &seed]);
-    b.ask_until("members", |members| members.contains("a up "));
+    let mut a = first("a", &[]);
+    let mut b = fast("b", &[&a.invite()]);
+    assert_eq!(b.ask("ready"), "ok ready");
     a.kill();
     assert!(b.ask("add hits 1").starts_with("ok"));
     let refusal = b.ask("leave");
@@ -20,26 +18,13 @@ fn leave_is_refused_until_forced_while_no_member_has_the_writes() {
     assert!(refusal.contains("--force"), "{refusal}");
     assert!(b.ask("add hits 1").starts_with("ok"));
     assert_eq!(b.ask("leave --force"), "ok left");
-    assert!(b.end().success());
-}
-
-#[test]
-fn more_members_up_than_configured_is_a_problem() {
-    let place = tempfile::tempdir().unwrap();
-    let data = place.path().to_str().unwrap();
-    let mut a = fast("a", &["--nodes", "1", "--data", data]);
-    let seed = a.address().to_owned();
-    let _b = fast("b", &["--seed", &seed]);
-    a.ask_until("members", |members| members.contains("; b up "));
-    wait_until("the status reports the extra member", || {
-        let status = command(&["status", "--json", "--data", data]).output();
-        String::from_utf8_lossy(&status.unwrap().stdout).contains("too_many_nodes")
-    });
+    // The writes are lost.
+    assert_eq!(b.end().code(), Some(1));
 }
 
 #[test]
 fn help_mentions_forced_leaving() {
-    let mut a = fast("a", &["--bootstrap"]);
+    let mut a = fast("a", &["--nodes=1"]);
     a.send("help");
     let lines = std::iter::repeat_with(|| a.line());
     let mut help = lines.take_while(|line| !line.starts_with("ok"));
@@ -50,9 +35,9 @@ fn help_mentions_forced_leaving() {
 fn the_leave_subcommand_fails_until_forced_while_no_member_has_the_writes() {
     let place = tempfile::tempdir().unwrap();
     let data = place.path().to_str().unwrap();
-    let mut a = fast("a", &["--bootstrap"]);
-    let mut b = fast("b", &["--seed", a.address(), "--data", data]);
-    b.ask_until("members", |members| members.contains("a up "));
+    let mut a = first("a", &[]);
+    let mut b = fast("b", &[&a.invite(), "--data", data]);
+    assert_eq!(b.ask("ready"), "ok ready");
     a.kill();
     assert_eq!(b.ask("add hits 1"), "ok 1");
 
@@ -65,7 +50,8 @@ fn the_leave_subcommand_fails_until_forced_while_no_member_has_the_writes() {
 
     let forced = command(&["leave", "--force", "--data", data]).output();
     assert!(forced.unwrap().status.success());
-    assert!(b.end().success());
+    // No member has the writes.
+    assert_eq!(b.end().code(), Some(1));
     assert!(place.path().join("left").exists());
 }
 
@@ -75,8 +61,8 @@ fn sigterm_on_a_partitioned_node_reports_no_loss_when_everything_is_on_disk() {
     let (data, log) = (place.path().join("b"), place.path().join("log"));
     let data = data.to_str().unwrap();
     // With the default probe interval, b still considers a up when it starts to stop.
-    let a = Program::start(&ALONE);
-    let options = ["--dev", "secret", "--node", "b", "--seed", a.address()];
+    let a = Program::first(&ALONE);
+    let options = ["--dev", "secret", "--node", "b", &a.invite()];
     let mut b = command(&options);
     b.args(["--data", data]);
     let mut b = Program::spawn(b.stderr(std::fs::File::create(&log).unwrap()));

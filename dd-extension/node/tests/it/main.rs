@@ -23,6 +23,7 @@ mod export;
 mod feed;
 mod forwarding;
 mod import;
+mod joining;
 mod leaving;
 mod lines;
 #[cfg(target_os = "linux")]
@@ -51,6 +52,7 @@ mod service;
 mod sharding;
 mod slow_script;
 mod starts;
+mod stopping;
 mod strays;
 mod tls;
 mod unread_log;
@@ -194,6 +196,11 @@ fn fast(name: &str, more: &[&str]) -> Program {
     Program::start(&dev(name, more))
 }
 
+/// Starts a single node, which others can be [invited](Program::invite) to join.
+fn first(name: &str, more: &[&str]) -> Program {
+    Program::first(&dev(name, &[&["--nodes=1"], more].concat()))
+}
+
 #[test]
 fn syntax_errors_show_an_example() {
     let mut node = Program::start(&ALONE);
@@ -279,9 +286,8 @@ fn file_commands_run_first_and_eof_stops_the_node() {
 
 #[test]
 fn watch_prints_changes_from_another_node() {
-    let mut a = Program::start(&ALONE);
-    let seed = a.address().to_owned();
-    let mut b = Program::start(&["--dev", "secret", "--node", "b", "--seed", &seed]);
+    let mut a = Program::first(&ALONE);
+    let mut b = Program::start(&["--dev", "secret", "--node", "b", &a.invite()]);
     assert_eq!(b.ask("ready"), "ok ready");
     assert_eq!(b.ask("watch cart"), "ok watching cart");
     assert_eq!(b.ask("watch cart"), "ok watched already");
@@ -312,9 +318,9 @@ fn watch_is_no_type_mismatch_although_it_tries_all_types() {
 
 #[test]
 fn the_status_page_is_served_at_the_given_address() {
-    let mut a = Program::start(&ALONE);
+    let mut a = Program::first(&ALONE);
     let seed = a.address().to_owned();
-    let dev = ["--dev", "secret", "--node", "b", "--seed", &seed];
+    let dev = ["--dev", "secret", "--node", "b", &a.invite()];
     let mut b = Program::start(&[&dev[..], &["--status", "127.0.0.1:0"]].concat());
     let page = b.line();
     assert!(page.starts_with("page http://127.0.0.1:"), "{page}");
@@ -339,7 +345,7 @@ fn the_status_page_is_served_at_the_given_address() {
         "s",
         "--node",
         "c",
-        "--bootstrap",
+        "--nodes=1",
         "--status",
         address,
     ]);
@@ -395,14 +401,14 @@ fn library_errors_name_the_option_to_change() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();
     let data = format!("{dir}/a");
-    let _running = fast("a", &["--bootstrap", "--data", &data]);
+    let _running = fast("a", &["--nodes=1", "--data", &data]);
     let certs = vec!["certs", "--cluster", "shop", "--out", dir, "a"];
     assert!(run(&certs).0);
     let cases = [
         (certs, "--replace"),
-        (dev("a", &["--bootstrap", "--data", &data]), "in use"),
+        (dev("a", &["--nodes=1", "--data", &data]), "in use"),
         (
-            dev("b", &["--bootstrap", "--max-memory", "0"]),
+            dev("b", &["--nodes=1", "--max-memory", "0"]),
             "--max-memory",
         ),
         (
@@ -410,7 +416,7 @@ fn library_errors_name_the_option_to_change() {
             "--nodes",
         ),
         (
-            dev("b", &["--bootstrap", "--listen", "0.0.0.0:0"]),
+            dev("b", &["--nodes=1", "--listen", "0.0.0.0:0"]),
             "`dd-node certs`",
         ),
         (
@@ -438,18 +444,10 @@ fn library_errors_name_the_option_to_change() {
 fn invalid_arguments_fail_with_an_explanation() {
     let cases: [(&[&str], &str); 9] = [
         (
-            &[
-                "--dev",
-                "s",
-                "--node",
-                "a",
-                "--bootstrap",
-                "--status",
-                "8080",
-            ],
+            &["--dev", "s", "--node", "a", "--nodes=1", "--status", "8080"],
             "invalid socket address",
         ),
-        (&["--dev", "s", "--node", "a"], "--bootstrap"),
+        (&["--dev", "s", "--node", "a"], "--nodes 1"),
         (
             &[
                 "--dev",
@@ -479,7 +477,7 @@ fn invalid_arguments_fail_with_an_explanation() {
                 "s",
                 "--node",
                 "a",
-                "--bootstrap",
+                "--nodes=1",
                 "--listen",
                 "0.0.0.0:0",
             ],
@@ -491,7 +489,7 @@ fn invalid_arguments_fail_with_an_explanation() {
                 "s",
                 "--node",
                 "a",
-                "--bootstrap",
+                "--nodes=1",
                 "--file",
                 "/no/such/file",
             ],
@@ -510,9 +508,8 @@ mod slow {
 
     #[test]
     fn owned_keys_are_deleted_when_their_node_fails() {
-        let mut a = fast("a", &["--bootstrap"]);
-        let seed = a.address().to_owned();
-        let mut b = fast("b", &["--seed", &seed]);
+        let mut a = first("a", &[]);
+        let mut b = fast("b", &[&a.invite()]);
         assert_eq!(b.ask("ready"), "ok ready");
         assert_eq!(b.ask("own session/ web"), "ok session/b/web");
         assert_eq!(b.ask("insert session/b/web ann"), "ok new");
@@ -531,10 +528,10 @@ mod slow {
 
     #[test]
     fn members_leave_and_are_removed() {
-        let mut a = fast("a", &["--bootstrap"]);
+        let mut a = first("a", &[]);
         let seed = a.address().to_owned();
-        let mut b = fast("b", &["--seed", &seed]);
-        let mut c = fast("c", &["--seed", &seed]);
+        let mut b = fast("b", &[&a.invite()]);
+        let mut c = fast("c", &[&a.invite()]);
         let both_up = |status: &str| status.contains(" peers=b:up:equal,c:up:equal ");
         a.ask_until("status", both_up);
         a.ask_until("members", |members| {

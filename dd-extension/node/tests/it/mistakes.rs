@@ -20,7 +20,7 @@ fn path(folder: &Path, name: &str) -> String {
 /// Writes `monday.dd` to `folder`, with the counter `hits` at 3, and returns its path.
 fn backup(folder: &Path) -> String {
     let (data, file) = (path(folder, "original"), path(folder, "monday.dd"));
-    let mut node = fast("a", &["--bootstrap", "--data", &data]);
+    let mut node = fast("a", &["--nodes=1", "--data", &data]);
     node.answers(&[("ready", "ok ready"), ("add hits 3", "ok 3")]);
     let mut backup = command(&["backup", "-", "--data", &data]);
     backup.stdout(File::create(&file).unwrap());
@@ -101,7 +101,7 @@ fn other_file_types_are_named_and_a_backup_can_be_piped() {
     );
     assert!(piped(&["export", &exported, "--from", "-"]).starts_with("exported: "));
     assert!(piped(&["restore", "-", &restored, "--node", "a"]).starts_with("Restored"));
-    let mut node = fast("a", &["--bootstrap", "--data", &restored]);
+    let mut node = fast("a", &["--nodes=1", "--data", &restored]);
     assert_eq!(node.ask("get hits"), "ok pn_counter 3");
     assert!(run(&["verify", "-"]).1.contains("standard input is empty"));
 }
@@ -122,28 +122,23 @@ fn members_report_different_eviction_rules_and_users() {
             "--redis-users",
             &users,
         ];
-        (fast(name, &[&options, more].concat()), data, users)
+        let mut node = command(&dev(name, &[&options, more].concat()));
+        (Program::spawn_any(&mut node), data, users)
     };
     let (a, data, _) = start(
         "a",
         "user ann on >one +get",
-        &[
-            "--bootstrap",
-            "--cache=1",
-            "--cache=2",
-            "--max-memory=100MB",
-        ],
+        &["--nodes=1", "--cache=1", "--cache=2", "--max-memory=100MB"],
     );
-    let seed = format!("--seed={}", a.address());
     let _b = start(
         "b",
         "user ann on >two +get",
-        &[&seed, "--cache=2", "--cache=1", "--max-memory=200MB"],
+        &[&a.invite(), "--cache=2", "--cache=1", "--max-memory=200MB"],
     );
     let (_c, other_data, users) = start(
         "c",
         "user ann on >one +set",
-        &[&seed, "--cache=0", "--max-memory=100MB"],
+        &[&a.invite(), "--cache=0", "--max-memory=100MB"],
     );
     wait_until("all profiles have arrived", || {
         text(Path::new(&data), &["status"]).contains("limits   a 100 MB, b 200 MB, c 100 MB\n")
@@ -236,8 +231,8 @@ fn a_crashed_member_is_not_also_reported_as_lagging() {
     let folder = tempfile::tempdir().unwrap();
     let data = path(folder.path(), "a");
     // With the default probe interval, the lag passes its threshold before the member is down.
-    let mut a = Program::start(&[&ALONE[..], &["--data", &data]].concat());
-    let mut b = Program::start(&["--dev=secret", "--node=b", "--seed", a.address()]);
+    let mut a = Program::first(&[&ALONE[..], &["--data", &data]].concat());
+    let mut b = Program::start(&["--dev=secret", "--node=b", &a.invite()]);
     assert_eq!(b.ask("ready"), "ok ready");
     b.kill();
     wait_until("b is down", || {

@@ -11,8 +11,8 @@ use dd_testkit::redis::Client;
 use serde_json::Value;
 
 use crate::commands::ask;
-use crate::fast;
-use crate::program::{Program, command, dev, wait_until};
+use crate::program::{ALONE, Program, command, dev, wait_until};
+use crate::{fast, first};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,14 +23,16 @@ fn start(name: &str, options: &[&str]) -> Program {
     Program::start(&[&["--dev", "secret", "--node", name], options].concat())
 }
 
+/// Like [`start`], for a single node that others can be invited to join.
+fn start_first(options: &[&str]) -> Program {
+    Program::first(&[&ALONE[..], options].concat())
+}
+
 /// Starts two nodes with `options`. Also returns the address of the first one's status page.
 fn pair(options: &[&str]) -> (Program, Program, String) {
-    let mut a = start(
-        "a",
-        &[options, &["--bootstrap", "--status", "127.0.0.1:0"]].concat(),
-    );
+    let mut a = start_first(&[options, &["--status", "127.0.0.1:0"]].concat());
     let page = a.line().split('/').nth(2).unwrap().to_owned();
-    let mut b = start("b", &[options, &["--seed", a.address()]].concat());
+    let mut b = start("b", &[options, &[&a.invite()]].concat());
     assert_eq!(b.ask("ready"), "ok ready");
     a.ask_until("status", |status| status.contains("b:up:equal"));
     (a, b, page)
@@ -127,12 +129,9 @@ mod slow {
                 data[n].path().to_str().unwrap(),
             ]
         };
-        let mut a = start(
-            "a",
-            &[&durable(0)[..], &["--bootstrap", "--redis", "127.0.0.1:0"]].concat(),
-        );
+        let mut a = start_first(&[&durable(0)[..], &["--redis", "127.0.0.1:0"]].concat());
         let mut client = Client::connect(a.line().strip_prefix("redis ").unwrap()).unwrap();
-        let mut b = start("b", &[&durable(1)[..], &["--seed", a.address()]].concat());
+        let mut b = start("b", &[&durable(1)[..], &[&a.invite()]].concat());
         assert_eq!(b.ask("ready"), "ok ready");
         assert_eq!(client.ask("SET key value").unwrap(), "+OK");
         assert_eq!(client.ask("WAITAOF 1 1 0").unwrap(), "*[:1, :1]");
@@ -172,17 +171,8 @@ mod slow {
     fn peers_learn_the_advertised_address() {
         let listen = free_address().unwrap();
         let advertised = format!("localhost:{}", listen.port());
-        let a = start(
-            "a",
-            &[
-                "--bootstrap",
-                "--listen",
-                &listen.to_string(),
-                "--advertise",
-                &advertised,
-            ],
-        );
-        let members = start("b", &["--seed", a.address()]).ask("members");
+        let a = start_first(&["--listen", &listen.to_string(), "--advertise", &advertised]);
+        let members = start("b", &[&a.invite()]).ask("members");
         assert!(members.contains(&advertised), "{members}");
     }
 
@@ -221,13 +211,7 @@ mod slow {
             .map(|name| scratch.path().join(name).to_str().unwrap().to_owned());
         let mut a = start(
             "a",
-            &[
-                "--bootstrap",
-                "--control",
-                &socket,
-                "--redis",
-                "127.0.0.1:0",
-            ],
+            &["--nodes=1", "--control", &socket, "--redis", "127.0.0.1:0"],
         );
         let mut client = Client::connect(a.line().strip_prefix("redis ").unwrap()).unwrap();
         let value = vec![b'x'; MB as usize];
@@ -270,9 +254,10 @@ mod slow {
 fn a_removed_member_is_awaited_for_the_removal_grace() {
     let folder = tempfile::tempdir().unwrap();
     let data = ["--data", folder.path().to_str().unwrap()];
-    let options = ["--bootstrap", "--removal-grace", "10h"];
-    let mut a = fast("a", &[&data[..], &options].concat());
-    let mut b = fast("b", &["--seed", a.address()]);
+    let options = ["--removal-grace", "10h"];
+    let mut a = first("a", &[&data[..], &options].concat());
+    let mut b = fast("b", &[&a.invite()]);
+    assert_eq!(b.ask("ready"), "ok ready");
     a.ask_until("status", |status| status.contains("b:up:equal"));
     b.kill();
     wait_until("b is removed", || {
@@ -285,19 +270,19 @@ fn a_removed_member_is_awaited_for_the_removal_grace() {
 }
 
 #[test]
-fn an_empty_node_can_wait_for_all_others_to_bootstrap() {
+fn an_empty_node_waits_for_all_others_to_bootstrap() {
     let folder = tempfile::tempdir().unwrap();
     let (data, address) = (
         folder.path().to_str().unwrap(),
         free_address().unwrap().to_string(),
     );
     let options = ["--nodes", "3", "--listen", &address, "--seed", &address];
-    let more = ["--data", data, "--bootstrap-with-all", "--serve"];
+    let more = ["--data", data, "--serve"];
     let mut node = command(&dev("a", &[&options[..], &more].concat()));
     let _node = dd_testkit::process::Process::start(&mut node, Some).unwrap();
     wait_until("the node says whom it waits for", || {
         let output = ask(folder.path(), &["status"]);
         let printed = [output.stdout, output.stderr].concat();
-        String::from_utf8_lossy(&printed).contains("takes all nodes to bootstrap")
+        String::from_utf8_lossy(&printed).contains("only 1 of 3 nodes have met")
     });
 }

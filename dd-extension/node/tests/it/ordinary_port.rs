@@ -25,7 +25,7 @@ impl Node {
         node.args(["--status", ANY_PORT, "--redis", ANY_PORT, "--data"])
             .arg(folder.path().join("data"))
             .stderr(File::create(folder.path().join("log")).unwrap());
-        let mut program = Program::spawn(&mut node);
+        let mut program = Program::spawn_any(&mut node);
         let page = page_address(&mut program);
         let redis = program.line().strip_prefix("redis ").unwrap().to_owned();
         Self {
@@ -168,9 +168,9 @@ fn refused_clients_are_logged_counted_and_a_problem() {
 fn messages_beyond_the_quota_are_counted_and_a_problem() {
     const METRIC: &str = "dd_redis_unrelayed_messages_total";
     let options = ["--max-memory", "10MB"];
-    let a = Node::start("a", &[&options[..], &["--bootstrap"]].concat());
-    let seed = ["--seed", a.program.address()];
-    let _b = Node::start("b", &[&options[..], &seed].concat());
+    let a = Node::start("a", &[&options[..], &["--nodes=1"]].concat());
+    let invitation = a.program.invite();
+    let _b = Node::start("b", &[&options[..], &[&invitation]].concat());
     let mut client = a.connect();
     wait_until("the node is healthy", || a.check().0 == Some(0));
     assert_eq!(a.metric(METRIC), 0);
@@ -202,8 +202,8 @@ mod slow {
 
     #[test]
     fn a_member_without_a_primary_port_reports_them_too() {
-        let a = Node::start("a", &["--nodes", "1", "--redis-primary", ANY_PORT]);
-        let b = Node::start("b", &["--seed", a.program.address()]);
+        let a = Node::start("a", &["--nodes=1", "--redis-primary", ANY_PORT]);
+        let b = Node::start("b", &[&a.program.invite()]);
         let mut client = b.connect();
         wait_until("b learns of the primary", || {
             run(&mut client, &["LPOP l"]);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use dd_testkit::redis::Client;
 
-use crate::program::{Program, dev};
+use crate::program::{Program, command, dev};
 
 /// Longer than the gap that a node treats as a stall.
 const STALL_DURATION: Duration = Duration::from_secs(4);
@@ -14,7 +14,7 @@ const STALL_DURATION: Duration = Duration::from_secs(4);
 fn start(name: &str, more: &[&str]) -> (Program, String) {
     let mut arguments = vec!["--dev", "secret", "--node", name, "--redis", "127.0.0.1:0"];
     arguments.extend(more);
-    let mut node = Program::start(&arguments);
+    let mut node = Program::spawn_any(&mut command(&arguments));
     let address = node.line().strip_prefix("redis ").unwrap().to_owned();
     assert_eq!(node.ask("ready"), "ok ready");
     (node, address)
@@ -36,7 +36,7 @@ fn blocked_worker(address: &str) -> Client {
 
 #[test]
 fn a_paused_node_discards_commands_of_closed_connections() {
-    let (node, address) = start("a", &["--bootstrap"]);
+    let (node, address) = start("a", &["--nodes=1"]);
     let [mut gone, mut patient] = [(); 2].map(|()| Client::connect(&address).unwrap());
     assert_eq!(gone.ask("PING").unwrap(), "+PONG");
     node.signal("STOP");
@@ -62,7 +62,7 @@ fn a_paused_node_discards_commands_of_closed_connections() {
 
 #[test]
 fn a_paused_node_pops_nothing_for_clients_that_blocked_before() {
-    let (node, address) = start("a", &["--bootstrap"]);
+    let (node, address) = start("a", &["--nodes=1"]);
     let _worker = blocked_worker(&address);
     node.signal("STOP");
     sleep(STALL_DURATION);
@@ -74,8 +74,8 @@ fn a_paused_node_pops_nothing_for_clients_that_blocked_before() {
 
 #[test]
 fn a_node_that_loses_the_majority_disconnects_blocked_clients() {
-    let (a, address) = start("a", &["--bootstrap", "--probe", "500"]);
-    let mut b = Program::start(&dev("b", &["--seed", a.address()]));
+    let (a, address) = start("a", &["--nodes=1", "--probe", "500"]);
+    let mut b = Program::start(&dev("b", &[&a.invite()]));
     assert_eq!(b.ask("ready"), "ok ready");
     let mut worker = blocked_worker(&address);
     b.signal("STOP");
@@ -90,8 +90,8 @@ mod slow {
     fn a_long_script_is_atomic_and_keeps_its_node_in_the_cluster() {
         // A running script can delay probes. Use a long probe interval, so that the script's time limit
         // is well below the failure detection time, even on a busy machine.
-        let (mut a, at_a) = start("a", &["--bootstrap", "--probe", "3000"]);
-        let (mut b, at_b) = start("b", &["--seed", a.address(), "--probe", "3000"]);
+        let (mut a, at_a) = start("a", &["--nodes=1", "--probe", "3000"]);
+        let (mut b, at_b) = start("b", &[&a.invite(), "--probe", "3000"]);
         let mut writer = Client::connect(&at_a).unwrap();
         let mut readers = [&at_a, &at_b].map(|address| Client::connect(address).unwrap());
         // Use an owned key to detect a false failure report: peers delete the key if they consider its

@@ -52,7 +52,7 @@ fn a_seed_at_the_loopback_address_of_a_debian_host_name_is_the_node_itself() {
     let port = free_address().unwrap().port();
     let options = format!(
         "--nodes 1 --listen 0.0.0.0:{port} --advertise 127.0.0.1:{port} --seed 127.0.1.1:{port} \
-         --ca ca.pem --cert a.pem --key a.key --status 127.0.0.1:0"
+         --ca ca.pem --cert a.pem --key a.key --in-memory --status 127.0.0.1:0"
     );
     let mut command = crate::program::command(&options.split(' ').collect::<Vec<_>>());
     assert_no_refusals(Program::spawn(command.current_dir(out)));
@@ -60,7 +60,7 @@ fn a_seed_at_the_loopback_address_of_a_debian_host_name_is_the_node_itself() {
 
 #[test]
 fn a_second_process_with_the_same_name_is_still_refused() {
-    let mut first = Program::start(&dev("a", &["--bootstrap", "--status", "127.0.0.1:0"]));
+    let mut first = Program::start(&dev("a", &["--nodes=1", "--status", "127.0.0.1:0"]));
     let page = page_address(&mut first);
     let mut second = crate::program::command(&dev("a", &["--seed", first.address()]));
     let _second = dd_testkit::process::Process::start(&mut second, Some).unwrap();

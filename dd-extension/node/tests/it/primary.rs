@@ -289,7 +289,7 @@ fn an_open_primary_port_without_a_password_is_a_problem() {
 fn options_that_can_not_work_are_refused() {
     let (free, one) = ("127.0.0.1:0", ["--nodes", "1"]);
     for (more, cause) in [
-        (&["--redis", free, "--bootstrap"][..], "--nodes"),
+        (&["--redis", free, "--seed", "127.0.0.1:1"][..], "--nodes"),
         (&one, "--redis <ADDRESS>"),
         (
             &["--redis", free, "--reader", "--seed", "127.0.0.1:1"],

@@ -3,31 +3,29 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
-use dd_testkit::process::signal;
-
+use crate::first;
 use crate::program::{ALONE, Program, command, dev, run, terminal};
 
 #[test]
 fn a_node_without_input_runs_until_a_signal() {
-    let arguments = dev("a", &["--bootstrap"]);
+    let arguments = dev("a", &["--nodes=1"]);
     let mut closed = Command::new("sh");
     closed.args(["-c", "exec \"$0\" \"$@\" <&-"]);
     closed.arg(command(&[]).get_program()).args(&arguments);
     closed.stdout(Stdio::piped());
     let mut null = command(&arguments);
     null.stdin(Stdio::null());
-    let serve = dev("a", &["--bootstrap", "--serve"]);
+    let serve = dev("a", &["--nodes=1", "--serve"]);
     let mut ended = command(&serve);
     for (command, signal) in [
         (&mut null, "TERM"),
         (&mut closed, "INT"),
         (&mut ended, "TERM"),
     ] {
-        let mut a = Program::spawn(command);
+        let mut a = Program::spawn_first(command, Program::spawn);
         a.close();
-        let seed = a.address().to_owned();
         // The node still responds and replicates.
-        let mut b = Program::start(&dev("b", &["--seed", &seed]));
+        let mut b = Program::start(&dev("b", &[&a.invite()]));
         assert_eq!(b.ask("ready"), "ok ready");
         b.ask_until("status", |status| status.contains(" peers=a:up:equal "));
         a.signal(signal);
@@ -37,18 +35,17 @@ fn a_node_without_input_runs_until_a_signal() {
 
 #[test]
 fn until_input_ends_stops_the_node_at_eof() {
-    let (success, errors) = run(&dev("a", &["--bootstrap", "--until-input-ends"]));
+    let (success, errors) = run(&dev("a", &["--nodes=1", "--until-input-ends"]));
     assert!(success, "{errors}");
     let (success, errors) = run(&dev("a", &["--serve", "--until-input-ends"]));
     assert!(!success && errors.contains("--serve"), "{errors}");
 }
 
 #[test]
-fn a_signal_hands_over_writes_and_honours_leave_on_stop() {
-    let mut a = Program::start(&dev("a", &["--bootstrap"]));
-    let seed = a.address().to_owned();
-    for (name, more, state) in [("b", &[][..], "down"), ("c", &["--leave-on-stop"], "left")] {
-        let mut one = Program::start(&dev(name, &[&["--seed", &seed], more].concat()));
+fn a_signal_hands_over_writes_and_a_node_that_no_seed_names_leaves() {
+    let mut a = first("a", &[]);
+    for (name, more, state) in [("b", &[][..], "down"), ("c", &["--nodes=1"], "left")] {
+        let mut one = Program::start(&dev(name, &[&[a.invite().as_str()], more].concat()));
         assert_eq!(one.ask("ready"), "ok ready");
         assert_eq!(one.ask("add hits 5"), "ok 5");
         // A long-running command does not delay the shutdown.
@@ -83,8 +80,9 @@ fn a_node_waiting_to_join_can_be_stopped() {
 #[test]
 fn closing_the_terminal_stops_the_node_gracefully() {
     let (mut keys, input) = terminal();
-    let mut a = Program::start(&dev("a", &["--bootstrap"]));
-    let arguments = dev("b", &["--serve", "--seed", a.address()]);
+    let mut a = first("a", &[]);
+    let invitation = a.invite();
+    let arguments = dev("b", &["--serve", &invitation]);
     let mut b = Program::spawn(command(&arguments).stdin(input));
     // A node only hands its writes to the peers that it has reached.
     a.ask_until("status", |status| status.contains(" peers=b:up:equal "));
@@ -99,52 +97,48 @@ fn closing_the_terminal_stops_the_node_gracefully() {
 
 #[test]
 fn a_node_keeps_running_when_its_output_is_closed() {
-    let mut child = command(&dev("a", &["--bootstrap"]))
-        .env("RUST_LOG", "debug")
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut first = String::new();
-    let mut output = BufReader::new(child.stdout.take().unwrap());
-    output.read_line(&mut first).unwrap();
-    drop((output, child.stderr.take()));
-    let seed = first.trim().rsplit(' ').next().unwrap();
-    let mut b = Program::start(&dev("b", &["--seed", seed]));
-    let mut input = child.stdin.take().unwrap();
+    let mut a = command(&dev("a", &["--nodes=1"]));
+    a.env("RUST_LOG", "debug").stderr(Stdio::piped());
+    let mut a = Program::spawn_first(&mut a, |command| {
+        let mut child = command.spawn().unwrap();
+        let mut first = String::new();
+        let mut output = BufReader::new(child.stdout.take().unwrap());
+        output.read_line(&mut first).unwrap();
+        drop((output, child.stderr.take()));
+        Program::of(child, &first)
+    });
+    let mut b = Program::start(&dev("b", &[&a.invite()]));
     for _ in 0..3 {
-        writeln!(input, "add hits 1").unwrap();
+        a.send("add hits 1");
     }
     b.ask_until("get hits", |hits| hits == "ok pn_counter 3");
-    drop(input);
-    assert!(child.wait().unwrap().success());
+    a.close();
+    assert!(a.end().success());
 }
 
 #[test]
 fn a_node_runs_and_stops_while_its_output_is_blocked() {
-    let mut child = command(&dev("a", &["--bootstrap"])).spawn().unwrap();
-    let mut first = String::new();
-    let mut output = BufReader::with_capacity(1, child.stdout.take().unwrap());
-    output.read_line(&mut first).unwrap();
-    let seed = first.trim().rsplit(' ').next().unwrap();
+    let mut a = Program::spawn_first(&mut command(&dev("a", &["--nodes=1"])), |command| {
+        let mut child = command.spawn().unwrap();
+        let mut first = String::new();
+        let mut output = BufReader::with_capacity(1, child.stdout.as_mut().unwrap());
+        output.read_line(&mut first).unwrap();
+        Program::of(child, &first)
+    });
     // Produce more output than fits in the pipe buffer.
-    let mut input = child.stdin.take().unwrap();
-    writeln!(input, "add hits 1\n{}", "help\n".repeat(200)).unwrap();
-    let mut b = Program::start(&dev("b", &["--seed", seed]));
+    a.send(&format!("add hits 1\n{}", "help\n".repeat(200)));
+    let mut b = Program::start(&dev("b", &[&a.invite()]));
     b.ask_until("get hits", |hits| hits == "ok pn_counter 1");
     assert_eq!(b.ask("add hits 1"), "ok 2");
     assert_eq!(b.ask("confirm"), "ok confirmed");
-    signal(child.id(), "TERM").unwrap();
-    assert!(child.wait().unwrap().success());
+    a.signal("TERM");
+    assert!(a.end().success());
 }
 
 #[test]
 fn options_come_from_the_environment_and_a_file_too() {
     let mut config = tempfile::NamedTempFile::new().unwrap();
-    writeln!(
-        config,
-        "dev = \"secret\"\nnode = \"from-file\"\nbootstrap = true"
-    )
-    .unwrap();
+    writeln!(config, "dev = \"secret\"\nnode = \"from-file\"\nnodes = 1").unwrap();
     let path = config.path().to_str().unwrap().to_owned();
     let mut node = Program::spawn(
         command(&["--config", &path])
@@ -180,13 +174,13 @@ mod slow {
     #[test]
     fn a_second_signal_exits_immediately() {
         let slow = ["--probe", "60000"];
-        let a =
-            Program::start(&[&dev("a", &["--bootstrap"])[..4], &["--bootstrap"], &slow].concat());
-        let seed = a.address().to_owned();
-        let arguments = [&dev("b", &[])[..4], &["--seed", &seed], &slow].concat();
+        let a = Program::first(&[&ALONE[..], &slow].concat());
+        let invitation = a.invite();
+        let arguments = [&dev("b", &[])[..4], &[&invitation], &slow].concat();
         let mut b = Program::spawn(command(&arguments).stderr(Stdio::piped()));
         let errors = b.process.child.stderr.take().unwrap();
         let mut errors = BufReader::new(errors).lines();
+        assert_eq!(b.ask("ready"), "ok ready");
         b.ask_until("status", |status| status.contains(" peers=a:up:equal "));
         // Pause the only peer, so that the handover can't complete.
         a.signal("STOP");

@@ -13,7 +13,7 @@ fn streams_and_hyperloglogs_are_shown_as_clients_read_them() {
     let servers = ["--status", "127.0.0.1:0", "--redis", "127.0.0.1:0"];
     let mut a = fast(
         "a",
-        &[&["--bootstrap", "--data", data], &servers[..]].concat(),
+        &[&["--nodes=1", "--data", data], &servers[..]].concat(),
     );
     let page = page_address(&mut a);
     let mut client = Client::connect(a.line().strip_prefix("redis ").unwrap()).unwrap();
@@ -78,7 +78,7 @@ fn redis_without_a_password_is_a_problem_beyond_loopback() {
     for (address, more, expected) in cases {
         let data = tempfile::tempdir().unwrap();
         let options = ["--data", data.path().to_str().unwrap(), "--redis", address];
-        let mut a = fast("a", &[&["--bootstrap"], &options[..], more].concat());
+        let mut a = fast("a", &[&["--nodes=1"], &options[..], more].concat());
         a.line();
         assert_eq!(a.ask("ready"), "ok ready");
         let problems = as_json(data.path(), &["status"])["problems"].to_string();

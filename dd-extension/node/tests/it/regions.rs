@@ -2,13 +2,12 @@
 
 use serde_json::Value;
 
-use crate::fast;
-use crate::program::{Program, command, run, wait_until};
+use crate::program::{Program, command, dev, run, wait_until};
 
 /// Starts a node in `region`, with its control socket at `socket`.
 fn within(name: &str, region: &str, socket: &str, more: &[&str]) -> Program {
     let options = ["--region", region, "--control", socket];
-    fast(name, &[&options[..], more].concat())
+    Program::spawn_any(&mut command(&dev(name, &[&options[..], more].concat())))
 }
 
 fn asked(socket: &str, words: &[&str]) -> String {
@@ -20,7 +19,7 @@ fn asked(socket: &str, words: &[&str]) -> String {
 
 #[test]
 fn an_invalid_region_name_error_states_the_rule() {
-    let alone = ["--dev", "secret", "--node", "a", "--bootstrap"];
+    let alone = ["--dev", "secret", "--node", "a", "--nodes=1"];
     for name in ["US East", "eu_west", "-", ""] {
         let region = format!("--region={name}");
         let (success, errors) = run(&[&alone[..], &[&region]].concat());
@@ -45,12 +44,11 @@ mod slow {
         let folder = tempfile::tempdir().unwrap();
         let sockets = ["a", "b", "x", "y"].map(|name| folder.path().join(name));
         let [at_a, at_b, at_x, at_y] = sockets.each_ref().map(|path| path.to_str().unwrap());
-        let mut a = within("a", "eu-west", at_a, &["--bootstrap"]);
+        let mut a = within("a", "eu-west", at_a, &["--nodes=1"]);
         let seed = a.address().to_owned();
-        let seeds = ["--seed", &seed];
-        let mut b = within("b", "eu-west", at_b, &seeds);
-        let mut x = within("x", "us-east", at_x, &seeds);
-        let mut y = within("y", "us-east", at_y, &seeds);
+        let mut b = within("b", "eu-west", at_b, &[&a.invite()]);
+        let mut x = within("x", "us-east", at_x, &[&a.invite()]);
+        let mut y = within("y", "us-east", at_y, &[&a.invite()]);
         // Wait until each region's gateway replicates from the other region and all nodes know the lag.
         let is_measured = |status: &str, other: &str| {
             let begin = format!(" regions={other}:up-2-of-2:lag-");

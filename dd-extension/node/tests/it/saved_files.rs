@@ -56,14 +56,25 @@ impl Variant {
     }
 
     /// Starts `node`, passes it to `check` unless it must be refused, and checks its log.
-    fn expect(&self, mut node: Command, outcome: Outcome, check: impl FnOnce(&mut Program)) {
+    fn expect(&self, node: Command, outcome: Outcome, check: impl FnOnce(&mut Program)) {
+        self.expect_with(Program::spawn, node, outcome, check);
+    }
+
+    /// Like [`expect`](Self::expect), but starts the node with `spawn`.
+    fn expect_with(
+        &self,
+        spawn: fn(&mut Command) -> Program,
+        mut node: Command,
+        outcome: Outcome,
+        check: impl FnOnce(&mut Program),
+    ) {
         let label = &self.label;
         if let Refused(_) = outcome {
             let node = node.arg("--until-input-ends").stdin(Stdio::null());
             assert!(!node.status().unwrap().success(), "{label}");
         } else {
             println!("starting with {label}");
-            let mut node = Program::spawn(&mut node);
+            let mut node = spawn(&mut node);
             check(&mut node);
             node.close();
             assert!(node.end().success(), "{label}");
@@ -131,10 +142,10 @@ fn secret_files() {
     ));
     for (contents, secret, outcome) in variants {
         let (variant, plain) = (Variant::new(&contents), Variant::new(&secret));
-        let options = ["--secret-file", "file", "--node"];
-        let first = variant.command(&[&options, &["a", "--bootstrap"]]);
-        variant.expect(first, outcome, |node| {
-            let mut peer = plain.command(&[&options, &["b", "--seed", node.address()]]);
+        let options = ["--in-memory", "--secret-file", "file", "--node"];
+        let first = variant.command(&[&options, &["a", "--nodes=1"]]);
+        variant.expect_with(Program::spawn_any, first, outcome, |node| {
+            let mut peer = plain.command(&[&options, &["b", &node.invite()]]);
             let mut peer = Program::spawn(&mut peer);
             assert_eq!(peer.ask("quit"), "ok bye");
             peer.end();
@@ -192,7 +203,7 @@ fn options_files() {
         ("node = \"b\"\r\n\x1a", Accepted),
         ("node\u{a0}= \"b\"\n", Refused("a no-break space")),
     ];
-    let options = ["--dev", "secret", "--bootstrap", "--config", "file"];
+    let options = ["--dev", "secret", "--nodes=1", "--config", "file"];
     for (contents, outcome) in variants {
         let variant = Variant::new(contents.as_bytes());
         variant.expect(variant.command(&[&options]), outcome, |node| {
@@ -216,8 +227,18 @@ fn lists_of_seeds() {
         (r#"["$", "$", "$"]"#, Accepted),
         ("$ localhost", Refused("whitespace or a semicolon")),
     ];
-    let seed = Program::start(&ALONE);
-    let options = ["--dev", "secret", "--node", "b", "--leave-on-stop"];
+    let seed = Program::first(&ALONE);
+    let own = dd_testkit::free_address().unwrap().to_string();
+    seed.admit(&own);
+    let options = [
+        "--dev",
+        "secret",
+        "--node",
+        "b",
+        "--nodes=1",
+        "--listen",
+        &own,
+    ];
     for (list, outcome) in variants {
         let list = list.replace('$', seed.address());
         let variant = Variant::new(format!("seed = {list:?}").as_bytes());

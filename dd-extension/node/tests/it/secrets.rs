@@ -50,7 +50,19 @@ impl Node {
         node.arg("--secret-file").arg(self.path("secret"));
         node.arg("--data").arg(self.path("data"));
         let log = File::create(self.path("log")).unwrap();
-        self.program = Some(Program::spawn(node.env("RUST_LOG", "debug").stderr(log)));
+        self.program = Some(Program::spawn_any(
+            node.env("RUST_LOG", "debug").stderr(log),
+        ));
+    }
+
+    /// Starts the first of `nodes` alone, and then the others, which join it.
+    fn start_all(nodes: &mut [Self; 3]) {
+        let [first, others @ ..] = nodes;
+        first.start(&["--nodes=1"]);
+        for node in others {
+            first.program().admit(&node.address);
+            node.start(&["--seed", &first.address]);
+        }
     }
 
     fn program(&mut self) -> &mut Program {
@@ -91,7 +103,7 @@ fn assert_connected(nodes: &mut [Node], key: &str) {
 fn an_unusable_secret_file_is_named_but_not_quoted() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
-    let options = ["--secret-file", path, "--node", "a", "--bootstrap"];
+    let options = ["--secret-file", path, "--node", "a", "--nodes=1"];
     for (text, why) in [
         (OLD[..31].to_owned(), "at least 32 characters"),
         (format!("{OLD}\n{}", &NEW[..31]), "at least 32 characters"),
@@ -192,9 +204,7 @@ mod slow {
         ];
         let seed = nodes[0].address.clone();
         let join = ["--seed", seed.as_str()];
-        nodes[0].start(&["--bootstrap"]);
-        nodes[1].start(&join);
-        nodes[2].start(&join);
+        Node::start_all(&mut nodes);
         assert_connected(&mut nodes, "start");
 
         // A node refuses to switch straight to the new secret, without first having both secrets.
@@ -240,9 +250,7 @@ mod slow {
     fn a_node_with_the_wrong_secret_is_not_ready_while_its_peers_run() {
         let mut nodes = ["a", "b", "c"].map(|name| Node::new(name, OLD));
         let seed = nodes[0].address.clone();
-        nodes[0].start(&["--bootstrap"]);
-        nodes[1].start(&["--seed", &seed]);
-        nodes[2].start(&["--seed", &seed]);
+        Node::start_all(&mut nodes);
         assert_connected(&mut nodes, "start");
         let [a, b, mut c] = nodes;
         assert!(c.program().ask("persist").starts_with("ok"));
@@ -272,7 +280,7 @@ mod slow {
     #[test]
     fn a_second_secret_is_reported_and_renew_names_the_changed_file() {
         let mut node = Node::new("a", OLD);
-        node.start(&["--bootstrap"]);
+        node.start(&["--nodes=1"]);
         assert_eq!(node.program().ask("ready"), "ok ready");
         let admin = |words: &[&str]| {
             let output = command(words).arg("--data").arg(node.path("data")).output();

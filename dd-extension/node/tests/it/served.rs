@@ -229,7 +229,7 @@ fn a_read_replica_waits_for_members_that_start_later() {
         log.any(|line| waits(&line)),
         "the node exited instead of waiting"
     );
-    let mut node = Program::start(&dev("a", &["--bootstrap", "--listen", &seed]));
+    let mut node = Program::start(&dev("a", &["--nodes=1", "--listen", &seed]));
     let mut printed = BufReader::new(reader.stdout.take().unwrap()).lines();
     let first = printed.next().unwrap().unwrap();
     assert_eq!(first, format!("ok r of dev listens at {own}"));

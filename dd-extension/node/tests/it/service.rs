@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use dd_testkit::free_address;
 use dd_testkit::process::Process;
 
-use crate::get;
 use crate::program::{Program, command, dev, run, wait_until};
+use crate::{first, get};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -57,7 +57,9 @@ mod slow {
             assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
         }
 
-        let _c = Program::start(&dev("c", &["--bootstrap", "--listen", &member]));
+        let c = crate::first("c", &["--listen", &member]);
+        c.admit(&first);
+        c.admit(&second);
         while !next_start().unwrap().ends_with("STATUS=Serving") {}
         assert!(get(&probes, "/readyz").starts_with("HTTP/1.1 200 "));
     }
@@ -68,15 +70,15 @@ mod slow {
         let socket = folder.path().join("notify");
         let systemd = UnixDatagram::bind(&socket).unwrap();
         systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut a = Program::start(&dev("a", &["--bootstrap"]));
-        let mut b = Program::start(&dev("b", &["--seed", a.address()]));
+        let mut a = first("a", &[]);
+        let mut b = Program::start(&dev("b", &[&a.invite()]));
         a.ask_until("members", |members| members.contains("; b up "));
         b.kill();
         a.ask_until("members", |members| members.contains("; b down "));
 
         let started = Instant::now();
         let probes = free_address().unwrap().to_string();
-        let mut c = command(&dev("c", &["--seed", a.address(), "--metrics", &probes]));
+        let mut c = command(&dev("c", &[&a.invite(), "--metrics", &probes]));
         let _c = Program::spawn(c.env("NOTIFY_SOCKET", &socket));
         let notified = std::thread::spawn(move || {
             let mut message = [0; 200];
@@ -96,8 +98,8 @@ mod slow {
     fn a_crashed_member_fails_the_probe_for_peers_and_is_logged() {
         let log = tempfile::NamedTempFile::new().unwrap();
         let probes = free_address().unwrap().to_string();
-        let mut a = command(&dev("a", &["--bootstrap", "--metrics", &probes]));
-        let mut a = Program::spawn(a.stderr(File::create(&log).unwrap()));
+        let mut a = command(&dev("a", &["--nodes=1", "--metrics", &probes]));
+        let mut a = Program::spawn_first(a.stderr(File::create(&log).unwrap()), Program::spawn);
         assert!(a.line().starts_with("metrics "));
         assert_eq!(a.ask("ready"), "ok ready");
         let probe = |query: &str| get(&probes, &format!("/readyz{query}"))[9..12].to_owned();
@@ -105,7 +107,8 @@ mod slow {
         let _reader = Program::start(&dev("r", &["--reader", "--seed", a.address()]));
         assert_eq!(queries.map(probe), ["200", "200", "503", "503", "400"]);
 
-        let mut b = Program::start(&dev("b", &["--seed", a.address()]));
+        let mut b = Program::start(&dev("b", &[&a.invite()]));
+        assert_eq!(b.ask("ready"), "ok ready");
         wait_until("b connects", || probe("?peers=1") == "200");
         assert_eq!(probe("?peers=2"), "503");
         b.kill();

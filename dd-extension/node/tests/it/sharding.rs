@@ -10,7 +10,7 @@ use dd_testkit::process::Process;
 use dd_testkit::redis::{Client, request};
 
 use crate::packages::code_block;
-use crate::program::{Program, dev};
+use crate::program::{Program, command, dev};
 
 /// Where Debian installs the proxy. The directory is not in the `PATH` of ordinary users.
 const NUTCRACKER: &str = "/usr/sbin/nutcracker";
@@ -43,13 +43,14 @@ fn start_cluster(name: &str, password: &Path) -> [(Program, String); 2] {
     let start = |node: &str, join: &[&str]| {
         let redis = ["--cluster", name, "--redis", "127.0.0.1:0"];
         let password = ["--redis-password-file", password.to_str().unwrap()];
-        let mut node = Program::start(&dev(node, &[join, &redis, &password].concat()));
+        let options = dev(node, &[join, &redis, &password].concat());
+        let mut node = Program::spawn_any(&mut command(&options));
         let address = node.line().strip_prefix("redis ").unwrap().to_owned();
         assert_eq!(node.ask("ready"), "ok ready");
         (node, address)
     };
-    let first = start("n1", &["--bootstrap"]);
-    let second = start("n2", &["--seed", first.0.address()]);
+    let first = start("n1", &["--nodes=1"]);
+    let second = start("n2", &[&first.0.invite()]);
     [first, second]
 }
 

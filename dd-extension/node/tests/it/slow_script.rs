@@ -67,7 +67,7 @@ mod slow {
     }
 
     fn start(data: &Path) -> (crate::program::Program, String) {
-        let options = ["--bootstrap", "--redis", "127.0.0.1:0", "--data"];
+        let options = ["--nodes=1", "--redis", "127.0.0.1:0", "--data"];
         let mut node = fast("a", &[&options[..], &[data.to_str().unwrap()]].concat());
         let address = node.line().strip_prefix("redis ").unwrap().to_owned();
         node.answers(&[("set motto hello", "ok written")]);
@@ -91,7 +91,7 @@ mod slow {
     #[test]
     fn the_probes_do_not_wait_for_a_slow_script() {
         let options = [
-            "--bootstrap",
+            "--nodes=1",
             "--status",
             "127.0.0.1:0",
             "--redis",

@@ -21,7 +21,7 @@ fn a_start_that_fails_leaves_no_member_behind() {
     let taken = taken.local_addr().unwrap().to_string();
     let (free, missing) = ("127.0.0.1:0", "/no/such/file");
 
-    let mut a = Program::start(&dev("a", &["--bootstrap"]));
+    let mut a = crate::first("a", &[]);
     let seed = a.address().to_owned();
     for wrong in [
         &["--status", &taken][..],
@@ -50,21 +50,24 @@ fn a_start_that_fails_leaves_no_member_behind() {
     }
     let data = place.path().join("x");
     let data = data.to_str().unwrap();
-    let mut x = Program::start(&dev("x", &["--bootstrap", "--data", data]));
+    let mut x = Program::start(&dev("x", &["--nodes=1", "--data", data]));
     assert_eq!(x.ask("persist"), "ok persisted");
     x.kill();
     let (success, errors) = run(&dev("b", &["--seed", &seed, "--data", data]));
     assert!(!success && errors.contains("belongs to node x"), "{errors}");
     assert_eq!(a.ask("members"), format!("ok 1 members: a up {seed}"));
 
-    // A node only opens its history after joining, so it has to leave the cluster again.
+    // A node only opens its history after joining, but it is no member until it has loaded.
     let data = place.path().join("b");
     std::fs::create_dir(&data).unwrap();
     std::fs::write(data.join("history"), "").unwrap();
     let with_history = ["--data", data.to_str().unwrap(), "--history", "1h"];
-    let (success, errors) = run(&dev("b", &[&["--seed", &seed], &with_history[..]].concat()));
+    let (success, errors) = run(&dev(
+        "b",
+        &[&[a.invite().as_str()], &with_history[..]].concat(),
+    ));
     assert!(!success && errors.contains("not a directory"), "{errors}");
-    a.ask_until("members", |members| members.contains("; b left "));
+    assert_eq!(a.ask("members"), format!("ok 1 members: a up {seed}"));
     assert_eq!(a.ask("confirm"), "ok confirmed");
 }
 
@@ -81,12 +84,19 @@ fn a_failed_start_consumes_no_token() {
     let token = authority.token(TokenOptions::new("b".parse().unwrap()));
     let token = token.unwrap().as_str().to_owned();
     let own = ["--authority", &files[0], &files[1], "--node", "a"];
-    let serves = ["--bootstrap", "--enrolment", "127.0.0.1:0"];
-    let mut a = Program::start(&[&own[..], &serves].concat());
-    let (seed, printed) = (a.address().to_owned(), a.line());
+    let serves = ["--nodes=1", "--in-memory", "--enrolment", "127.0.0.1:0"];
+    let mut a = Program::first(&[&own[..], &serves].concat());
+    let (invitation, printed) = (a.invite(), a.line());
     let service = printed.strip_prefix("enrolment ").unwrap();
 
-    let enrols = ["--enrol", service, "--token", &token, "--seed", &seed];
+    let enrols = [
+        "--enrol",
+        service,
+        "--token",
+        &token,
+        "--in-memory",
+        &invitation,
+    ];
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     let (success, errors) = run(&[&enrols[..], &["--redis", &taken]].concat());
@@ -136,7 +146,7 @@ fn a_waiting_node_reports_the_reason() {
             .output()
             .unwrap();
         let printed = String::from_utf8(asked.stdout).unwrap();
-        if printed.contains("1 of 2 nodes have met") || begin.elapsed().as_secs() > 60 {
+        if printed.contains("don't answer") || begin.elapsed().as_secs() > 60 {
             break (printed, asked.status.code());
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -145,11 +155,11 @@ fn a_waiting_node_reports_the_reason() {
     a.wait().unwrap();
     let (printed, code) = check;
     assert!(
-        printed.starts_with("WARNING: this node is waiting: 1 of 2 nodes have met"),
+        printed.starts_with("WARNING: this node is waiting for a member"),
         "{printed}"
     );
     assert!(
-        printed.contains(&format!("seed {other}: ")) && !printed.contains(&own),
+        printed.contains(&format!("don't answer: {other}.")) && !printed.contains(&own),
         "{printed}"
     );
     assert_eq!(code, Some(1));

@@ -5,15 +5,16 @@ mod slow {
 
     use crate::commands::text;
     use crate::program::{command, run, wait_until};
-    use crate::{fast, get, get_until, page_address};
+    use crate::{fast, first, get, get_until, page_address};
 
     #[test]
     fn a_restored_directory_that_expired_a_key_only_serves_admin_commands() {
         let folder = tempfile::tempdir().unwrap();
         let paths = ["a", "c", "monday", "rescued"].map(|name| folder.path().join(name));
         let [original, copy, monday, rescued] = paths.each_ref().map(|it| it.to_str().unwrap());
-        let mut a = fast("a", &["--bootstrap", "--data", original]);
-        let mut b = fast("b", &["--seed", a.address()]);
+        let mut a = first("a", &["--data", original]);
+        let mut b = fast("b", &[&a.invite()]);
+        assert_eq!(b.ask("ready"), "ok ready");
         a.answers(&[("set session ann", "ok written")]);
         text(original.as_ref(), &["backup", monday]);
         a.answers(&[("set session bob", "ok written")]);
@@ -21,7 +22,7 @@ mod slow {
 
         assert!(run(&["restore", monday, copy, "--node", "c"]).0);
         let options = ["--data", copy, "--status", "127.0.0.1:0"];
-        let mut c = fast("c", &["--data", copy, "--bootstrap"]);
+        let mut c = fast("c", &["--data", copy, "--nodes=1"]);
         c.answers(&[
             ("set note unique", "ok written"),
             ("expire-idle session 1", "ok done"),
@@ -30,7 +31,8 @@ mod slow {
         c.close();
         assert!(c.end().success());
 
-        let joining = ["--seed", a.address(), "--redis", "127.0.0.1:0"];
+        let invitation = a.invite();
+        let joining = [&invitation, "--redis", "127.0.0.1:0"];
         let mut c = fast("c", &[&options[..], &joining, &["--nodes", "2"]].concat());
         let page = page_address(&mut c);
         let mut client = Client::connect(c.line().strip_prefix("redis ").unwrap()).unwrap();
