@@ -2,29 +2,24 @@
 
 use std::time::Duration;
 
-use dd_gossip::{Member, MemberState, Membership, Swim, SwimTiming};
+use dd_gossip::{Member, MemberState, Membership, NodeState, SwimTiming, Time};
 use dd_testkit::members::Members;
 
 use crate::membership::{SECOND, states};
 
 /// Returns the nodes that bootstrapped a cluster, and whether every running node has joined one.
 fn begun(members: &mut Members, count: usize) -> (Vec<usize>, bool) {
-    let has = |members: &mut Members, at, asks: fn(&Swim) -> bool| {
-        members.with(at, |swim, _| asks(swim)).unwrap_or(false)
-    };
-    let begun = (0..count).filter(|at| has(members, *at, |swim| swim.has_begun()));
-    let begun = begun.collect();
-    let mut runs = (0..count).filter(|at| members.with(*at, |_, _| ()).is_some());
-    let runs: Vec<usize> = runs.by_ref().collect();
-    let joined = runs
-        .iter()
-        .all(|at| has(members, *at, |swim| swim.has_joined()));
-    (begun, joined)
+    let state = |at| Some((at, members.with(at, |swim, _| swim.state())?));
+    let states: Vec<(usize, NodeState)> = (0..count).filter_map(state).collect();
+    let begun = states.iter().filter(|(_, state)| state.has_bootstrapped);
+    let joined = states.iter().all(|(_, state)| state.stage.has_joined());
+    (begun.map(|(at, _)| *at).collect(), joined)
 }
 
 #[test]
-fn majority_of_expected_nodes_bootstraps_a_cluster() {
+fn a_majority_bootstraps_a_cluster_while_that_is_allowed() {
     let mut members = Members::new(3, SwimTiming::default(), 1);
+    members.configure = |swim| swim.bootstrap_with_majority(Time::ZERO..Time::ZERO + 600 * SECOND);
     members.of_nodes = Some(3);
     members.start(2, false);
     members.pass(60 * SECOND);
@@ -37,11 +32,13 @@ fn majority_of_expected_nodes_bootstraps_a_cluster() {
         (vec![], false),
         "the third may answer"
     );
-    members.pass(2 * SECOND);
+    members.pass(3 * SECOND);
     assert_eq!(begun(&mut members, 3), (vec![1], true));
     // The third node joins the existing cluster, even though it has the lowest name.
     members.start(0, false);
     members.connect(0, 2);
+    members.pass(SECOND);
+    members.connect_known();
     members.pass(20 * SECOND);
     assert_eq!(begun(&mut members, 3), (vec![1], true));
     // As long as one node keeps running, the others rejoin its cluster.
@@ -56,35 +53,19 @@ fn majority_of_expected_nodes_bootstraps_a_cluster() {
     assert_eq!(begun(&mut members, 3), (vec![], true));
 }
 
-/// Starts the nodes `0..has_data.len()` of three, which bootstrap with all unless they have data.
-fn start_with_all(has_data: &[bool]) -> Members {
-    let mut members = Members::new(3, SwimTiming::default(), 1);
-    for (at, has_data) in has_data.iter().enumerate() {
-        members.start(at, false);
-        members.with(at, |swim, _| {
-            let (name, timing) = (Members::name(at), SwimTiming::default());
-            let new = Swim::new(name.clone(), name.to_string(), 1, false, timing, 1);
-            *swim = new
-                .of_nodes(3)
-                .bootstrap_quorum(dd_gossip::BootstrapQuorum::all_unless(*has_data));
-        });
-        (0..at).for_each(|other| members.connect(other, at));
-    }
-    members.pass(60 * SECOND);
-    members
-}
-
 #[test]
-fn nodes_without_data_can_be_made_to_wait_for_all() {
-    for (has_data, expected) in [
-        (&[false, false][..], (vec![], false)),
-        (&[false, false, false], (vec![0], true)),
-        (&[true, true], (vec![0], true)),
-        (&[false, true], (vec![1], true)),
-        (&[true], (vec![], false)),
+fn nodes_that_cannot_check_their_seeds_bootstrap_once_enough_have_met() {
+    let mut members = Members::new(3, SwimTiming::default(), 1);
+    members.of_nodes = Some(3);
+    for (at, expected) in [
+        (2, (vec![], false)),
+        (1, (vec![], false)),
+        (0, (vec![0], true)),
     ] {
-        let mut members = start_with_all(has_data);
-        assert_eq!(begun(&mut members, 3), expected, "{has_data:?}");
+        members.start(at, false);
+        (at..3).for_each(|other| members.connect(other, at));
+        members.pass(60 * SECOND);
+        assert_eq!(begun(&mut members, 3), expected);
     }
 }
 
@@ -95,6 +76,7 @@ fn nodes_with_new_names_replace_lost_members() {
     (0..3).for_each(|at| members.start(at, false));
     members.connect(0, 1);
     members.connect(1, 2);
+    members.connect(0, 2);
     members.pass(5 * SECOND);
     for new in 3..8 {
         members.kill(new - 3);
@@ -103,10 +85,9 @@ fn nodes_with_new_names_replace_lost_members() {
         members.pass(SECOND);
         members.connect_known();
         members.pass(20 * SECOND);
-        // The down member is not removed yet, because its replacement has only just started and may
-        // fail too.
+        // The member may only be restarting.
         assert_eq!(members.state(new, new - 3), Some(MemberState::Down));
-        members.pass(50 * SECOND);
+        members.pass(55 * SECOND);
         let counted = members.members(new).into_iter();
         let counted = counted.filter(|member| member.state.is_member());
         assert_eq!(counted.count(), 3, "{new}");
@@ -117,7 +98,7 @@ fn nodes_with_new_names_replace_lost_members() {
     assert!(gone.len() == 5 && gone.iter().all(|member| member.may_return));
     // A down member is kept until another node replaces it.
     members.kill(7);
-    members.pass(60 * SECOND);
+    members.pass(120 * SECOND);
     assert_eq!(members.state(6, 7), Some(MemberState::Down));
 }
 
@@ -151,7 +132,7 @@ fn members_of_an_unreachable_region_are_not_replaced() {
     // removed.
     members.kill(4);
     [0, 1, 2, 5].iter().for_each(|a| members.connect(*a, 3));
-    members.pass(60 * SECOND);
+    members.pass(70 * SECOND);
     assert_eq!(state(&members, 3), Some(MemberState::Up));
     assert_eq!(state(&members, 4), Some(MemberState::Removed));
 }

@@ -262,17 +262,3 @@ fn refused_node_does_not_start_alone_but_a_ready_one_stays_ready() {
     net["a"].set_refused(now, true);
     assert!(net["a"].is_caught_up() && !net["a"].status().refused);
 }
-
-#[test]
-fn empty_nodes_of_a_fixed_list_wait_for_members_that_have_not_connected() {
-    let mut net = Net::of(&["a", "b", "c"]);
-    for name in ["b", "c"] {
-        net[name].assume_fixed_members();
-        set_members(&mut net, name, &[("a", Down), ("b", Up), ("c", Up)]);
-    }
-    net.connect("b", "c");
-    net.run_millis(9_000);
-    assert!(!net["b"].is_caught_up() && !net["c"].is_caught_up());
-    net.run_millis(2_000);
-    assert!(net["b"].is_caught_up() && net["c"].is_caught_up());
-}

@@ -72,35 +72,18 @@ fn removing_the_lost_members_ends_the_wait() {
 }
 
 #[test]
-fn an_empty_majority_starts_without_a_source() {
+fn empty_nodes_start_without_a_source_once_all_members_have_answered() {
     let mut net = cut_off_pair();
-    set_members(&mut net, &FIVE, &["c", "d", "e"], Down);
-    net.connect("c", "d");
-    net.connect("c", "e");
-    net.run_millis(100);
-    assert_eq!(are_ready(&net, ["c", "d", "e"]), [true; 3]);
-}
-
-#[test]
-fn a_minority_that_has_a_source_still_waits_for_a_member_that_had_much_more() {
-    let mut net = cut_off_pair();
-    net.connect("a", "b");
-    net.run_millis(100);
-    net.disconnect("a", "b");
-    net.disconnect("d", "e");
-    for n in 0..1000 {
-        let key = format!("user:{n}");
-        net.write::<LwwRegister<Vec<u8>>>("a", &key, |value| value.set(&vec![7; 4000]));
-    }
-    net.connect("a", "d");
-    while net["d"].status().keys < 500 {
-        net.deliver_one().expect("the sync goes on");
-    }
-    net.disconnect("a", "d");
-    net.connect("b", "d");
+    set_members(&mut net, &FIVE, &["b", "c", "d", "e"], Down);
+    connect(&mut net, &["b", "c", "d", "e"]);
     net.run_millis(MINUTE);
-    assert_eq!(net["d"].status().lost_with_data, [node("a")]);
-    assert!(!net["d"].is_caught_up());
+    assert_eq!(are_ready(&net, ["b", "c", "d", "e"]), [false; 4]);
+    assert_eq!(net["e"].status().lost_with_data, [node("a")]);
+
+    net.put(Replica::new(restarted("a", 2, &FIVE), net.now));
+    set_members(&mut net, &FIVE, &FIVE, Down);
+    net.connect_all();
+    assert_eq!(are_ready(&net, FIVE), [true; 5]);
 }
 
 #[test]
@@ -114,7 +97,7 @@ fn a_member_that_has_just_connected_has_yet_to_answer() {
 }
 
 #[test]
-fn members_that_run_no_store_are_not_awaited() {
+fn a_member_that_runs_no_store_has_not_answered() {
     let mut net = Net::of(&FIVE);
     set_members(&mut net, &FIVE, &["d", "e"], Up);
     net.connect("d", "e");
@@ -122,8 +105,9 @@ fn members_that_run_no_store_are_not_awaited() {
         net.connect(name, silent);
         net.pause_link(silent, name);
     }
-    net.run_millis(10_100);
-    assert_eq!(are_ready(&net, ["d", "e"]), [true; 2]);
+    net.run_millis(MINUTE);
+    assert_eq!(are_ready(&net, ["d", "e"]), [false; 2]);
+    assert!(net["d"].status().lost_with_data.contains(&node("a")));
 }
 
 #[test]
@@ -139,9 +123,8 @@ fn a_node_that_has_not_joined_is_no_source_however_few_peers_it_knows() {
     assert!(!net["e"].is_caught_up());
 }
 
-/// Like an older version, a member of a small cluster does not advertise that it lacks a source.
 #[test]
-fn a_peer_that_advertises_nothing_is_a_source() {
+fn an_empty_member_of_a_small_cluster_is_no_source() {
     let mut net = Net::of(&FIVE);
     net.put(Replica::new(config("d", &["d", "e"]), net.now));
     let (now, list) = (
@@ -150,8 +133,9 @@ fn a_peer_that_advertises_nothing_is_a_source() {
     );
     net["e"].set_members(now, &list);
     net.connect("d", "e");
-    net.run_millis(100);
-    assert!(net["e"].is_caught_up());
+    net.pause_link("e", "d");
+    net.run_millis(MINUTE);
+    assert!(!net["e"].is_caught_up());
 }
 
 /// Returns the membership service of `name`, which has met all of [`SIX`] in a cluster of three.
@@ -195,34 +179,30 @@ fn a_node_that_bootstraps_is_a_source_until_it_is_reset() {
 }
 
 #[test]
-fn only_disposable_nodes_replace_all_members_at_once() {
-    let stable = |name: &str| swim(name, false);
-    assert_eq!(
-        start_beside_dead_names(&mut Net::of(&SIX), stable),
-        [false; 3]
-    );
-    let disposable = |name: &str| stable(name).disposable();
-    assert_eq!(
-        start_beside_dead_names(&mut Net::of(&SIX), disposable),
-        [true; 3]
-    );
+fn enough_empty_members_for_a_cluster_still_wait_for_the_others() {
+    let ready = start_beside_dead_names(&mut Net::of(&SIX), |name| swim(name, false));
+    assert_eq!(ready, [false; 3]);
 }
 
+/// A static list does not say whether `a` has ever run, or has got data since it last answered.
 #[test]
-fn two_of_a_static_list_only_wait_for_a_member_that_may_be_a_source() {
-    for may_have_cluster_data in [false, true] {
-        let mut net = Net::of(&FIVE);
-        for name in ["d", "e"] {
+fn an_empty_majority_of_a_static_list_waits_for_the_last_member() {
+    for has_met in [false, true] {
+        let mut net = Net::of(&["a", "b", "c"]);
+        for name in ["a", "b", "c"] {
             net[name].assume_fixed_members();
-            net.connect("a", name);
-            // Without its features, we can't tell that `a` is empty too.
-            if !may_have_cluster_data {
-                net.settle();
-            }
-            net.disconnect("a", name);
         }
-        net.connect("d", "e");
-        net.run_millis(10_100);
-        assert_eq!(are_ready(&net, ["d", "e"]), [!may_have_cluster_data; 2]);
+        if has_met {
+            net.connect("a", "b");
+            net.settle();
+            net.disconnect("a", "b");
+        }
+        net.write::<LwwRegister<u8>>("a", "price", |price| price.set(&7));
+        net.connect("b", "c");
+        net.run_millis(MINUTE);
+        assert_eq!(are_ready(&net, ["b", "c"]), [false; 2]);
+        net.connect_all();
+        assert_eq!(are_ready(&net, ["b", "c"]), [true; 2]);
+        assert_eq!(net["c"].status().keys, 1);
     }
 }

@@ -10,16 +10,8 @@ const PACKET: u8 = 0;
 #[test]
 fn a_packet_with_trailing_bytes_has_no_effect() {
     let names = ["a", "b"];
-    let mut nodes = names.map(|name| {
-        Swim::new(
-            node(name),
-            name.into(),
-            1,
-            name == "a",
-            SwimTiming::default(),
-            1,
-        )
-    });
+    let mut nodes =
+        names.map(|name| Swim::new(node(name), name.into(), 1, true, SwimTiming::default(), 1));
     for (swim, peer) in nodes.iter_mut().zip(["b", "a"]) {
         swim.set_current(true);
         swim.handle_connected(Time::ZERO, &node(peer));

@@ -7,7 +7,7 @@ use dd_testkit::Rng;
 use crate::memory_pressure::{adjust, press};
 use crate::readers::{feed, with_reader};
 use crate::support::net::Net;
-use crate::support::{WALL, config, count, insert, node, restarted};
+use crate::support::{WALL, config, count, insert, node, reconnect_without_logs, restarted};
 
 /// The largest backlog for which a source keeps tombstones.
 const MAX_FED_EVENTS: u64 = 65_536;
@@ -324,6 +324,7 @@ fn push_of_many_events_is_replaced_with_a_sync_at_16_mib() {
 fn push_of_many_events_may_take_a_third_of_the_store() {
     for (megabytes, reconciliations) in [(6, 1), (9, 0)] {
         let mut net = with_reader(&["a", "b"]).without_log();
+        reconnect_without_logs(&mut net, &["a", "b"]);
         let value = "x".repeat(megabytes * 1_000_000);
         net.write::<LwwRegister<String>>("a", "large", |it| it.set(&value));
         net.run_millis(1_000);

@@ -304,7 +304,8 @@ fn restored_state_is_not_sent_again() {
 fn two_empty_nodes_do_not_mistake_each_other_for_the_cluster() {
     let all = ["a", "b", "c"];
     let mut net = Net::of(&all);
-    let member = |name: &str, state| Member::new(name.parse().unwrap(), String::new(), 1, state);
+    // Generation 0 says that c is not known to have run.
+    let member = |name: &str, state| Member::new(name.parse().unwrap(), String::new(), 0, state);
     let tell = |net: &mut Net, of_c: MemberState| {
         let members = [
             member("a", MemberState::Up),

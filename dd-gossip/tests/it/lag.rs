@@ -7,7 +7,7 @@ use dd_gossip::{MAX_PUSH_EVENTS, UpdateError};
 
 use crate::push::use_up_burst;
 use crate::support::net::Net;
-use crate::support::{WALL, config, node};
+use crate::support::{WALL, config, node, reconnect_without_logs};
 
 fn insert(net: &mut Net, key: &str, count: u64) {
     net.write::<OrSet<u64>>("a", key, |set| {
@@ -62,6 +62,7 @@ fn full_batch_does_not_wait_for_the_push_interval() {
     });
     let mut net = Net::with(configs.into());
     net.connect_all();
+    reconnect_without_logs(&mut net, &["a", "b"]);
     // This leaves one event unsent.
     let burst = use_up_burst(&mut net) as u64;
     for (key, count, pushes) in [("second", 1022, burst), ("third", 1, burst + 1)] {
@@ -75,6 +76,7 @@ fn full_batch_does_not_wait_for_the_push_interval() {
 fn overlapping_transactions_in_flight_are_not_linked_and_sent_again() {
     const KEYS: u64 = 10;
     let mut net = Net::mesh(&["a", "b"]);
+    reconnect_without_logs(&mut net, &["a", "b"]);
     net.pause_link("b", "a");
     for round in 0..2 {
         for n in 0..=MAX_PUSH_EVENTS / KEYS {

@@ -94,16 +94,14 @@ fn a_member_that_was_lost_before_two_restarts_is_replaced() {
 }
 
 #[test]
-fn a_surplus_member_stays_exempt_until_the_size_is_corrected() {
-    let mut members = network();
-    start(&mut members, 0..4);
-    restart_without(&mut members, 3);
-    restart_without(&mut members, 3);
-    assert_eq!(members.state(0, 3), Some(MemberState::Down));
-    members.of_nodes = Some(4);
-    restart_without(&mut members, 3);
-    start(&mut members, 4..5);
-    assert_eq!(members.state(0, 3), Some(MemberState::Removed));
+fn a_member_beyond_the_minimum_size_is_removed_after_a_restart() {
+    for (nodes, state) in [(3, MemberState::Removed), (4, MemberState::Down)] {
+        let mut members = network();
+        start(&mut members, 0..4);
+        members.of_nodes = Some(nodes);
+        restart_without(&mut members, 3);
+        assert_eq!(members.state(0, 3), Some(state));
+    }
 }
 
 #[test]
@@ -117,32 +115,20 @@ fn a_silent_region_is_not_replaced_after_a_restart() {
 }
 
 #[test]
-fn a_restart_with_a_smaller_size_removes_no_member() {
-    for before in [Some(4), None] {
-        let mut members = network();
-        members.of_nodes = before;
-        start(&mut members, 0..4);
-        members.of_nodes = Some(3);
-        restart_without(&mut members, 3);
-        restart_without(&mut members, 3);
-        assert_eq!(members.state(0, 3), Some(MemberState::Down), "{before:?}");
-    }
+fn notes_from_before_a_rollback_are_ignored() {
+    let mut saved = removed_for(23 * HOUR);
+    // A run of a version without notes has saved only its member list.
+    saved.members[0].generation += 1;
+    assert!(run_for(&saved, 23 * HOUR).members[1].may_return);
 }
 
 #[test]
-fn notes_from_before_a_rollback_are_ignored() {
+fn a_lost_member_of_a_running_region_is_replaced_after_a_restart() {
     let mut members = network();
-    start(&mut members, 0..3);
-    let mut saved: Vec<Saved> = (0..2).map(|at| save(&mut members, at)).collect();
-    // The next run sees a surplus, but only saves its member list.
-    restart_from(&mut members, &saved);
-    start(&mut members, 3..4);
-    for (at, saved) in saved.iter_mut().enumerate() {
-        saved.members = save(&mut members, at).members;
-    }
-    members.kill(2);
-    restart_from(&mut members, &saved);
-    assert_eq!(members.state(0, 2), Some(MemberState::Down));
+    members.region_of = |_| "eu".parse().ok();
+    start(&mut members, 0..4);
+    restart_without(&mut members, 3);
+    assert_eq!(members.state(0, 3), Some(MemberState::Removed));
 }
 
 /// Returns the files of a node that has run for `time` since it removed its only peer.
@@ -278,12 +264,22 @@ fn member_notes_keep_their_format() {
     start(&mut members, 0..3);
     members.with(0, |swim, now| swim.remove(now, &Members::name(2)));
     let saved = members.with(0, |swim, now| Saved::of(swim, now + MINUTE));
-    let expected: [&[u8]; 5] = [
+    let current: [&[u8]; 4] = [
+        b"\x01\x01\x00\x00",
+        b"\x02\x02n1\x02\x02eu\x00\x00\x00",
+        b"\x02n2\x03\x02eu\x00\x00\x02\xe0\xd4\x03",
+        b"\xdb\x1e\x5a\xb0\x46\x35\xf6\xf3",
+    ];
+    assert_eq!(saved.unwrap().notes, current.concat());
+
+    // Release 0.1.8 also wrote the cluster's size, and which members each member knew.
+    let earlier: [&[u8]; 5] = [
         b"\x01\x01\x03",
         b"\x01\x03\x02n0\x02n1\x02n2",
         b"\x02\x02n1\x02\x02eu\x01\x00\x00",
         b"\x02n2\x03\x02eu\x00\x00\x02\xe0\xd4\x03",
         b"\x4d\xd8\x0c\x85\x13\xf9\xa5\x2a",
     ];
-    assert_eq!(saved.unwrap().notes, expected.concat());
+    let notes = MemberNotes::decode(&earlier.concat()).unwrap();
+    assert_eq!(notes.encode(), current.concat());
 }

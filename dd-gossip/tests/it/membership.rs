@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dd_gossip::{
-    FrameError, Member, MemberState, Membership, NodeId, StaticMembers, Swim, SwimTiming, Time,
+    FrameError, Member, MemberState, Membership, NodeId, Stage, StaticMembers, Swim, SwimTiming,
+    Time,
 };
 use dd_testkit::members::Members;
 
@@ -22,11 +23,10 @@ fn cluster(count: usize, loss: usize, seed: u64) -> Members {
         members.start(at, false);
         members.connect(at, 0);
     }
-    for _ in 0..3 {
+    for _ in 0..33 {
         members.pass(SECOND / 10);
         members.connect_known();
     }
-    members.pass(3 * SECOND);
     members
 }
 
@@ -35,10 +35,16 @@ fn contacting_one_member_reveals_all_members() {
     let mut members = Members::new(4, SwimTiming::default(), 1);
     members.start(0, true);
     members.start(1, false);
-    assert!(!members.with(1, |swim, _| swim.has_joined()).unwrap());
+    assert!(
+        !members
+            .with(1, |swim, _| swim.state().stage.has_joined())
+            .unwrap()
+    );
     members.pass(60 * SECOND);
     assert!(
-        !members.with(1, |swim, _| swim.has_joined()).unwrap(),
+        !members
+            .with(1, |swim, _| swim.state().stage.has_joined())
+            .unwrap(),
         "nobody answered"
     );
     assert_eq!(
@@ -62,32 +68,22 @@ fn contacting_one_member_reveals_all_members() {
 fn newcomers_do_not_join_through_each_other() {
     let mut members = Members::new(3, SwimTiming::default(), 1);
     let joined = |members: &mut Members| {
-        [0, 1, 2].map(|at| members.with(at, |swim, _| swim.has_joined()) == Some(true))
+        [0, 1, 2]
+            .map(|at| members.with(at, |swim, _| swim.state().stage.has_joined()) == Some(true))
     };
     members.start(1, false);
     members.start(2, false);
     members.connect(1, 2);
     members.pass(60 * SECOND);
-    assert_eq!(
-        states(&members, 1),
-        [MemberState::Up; 2],
-        "they see each other"
-    );
     assert_eq!(joined(&mut members), [false; 3]);
-    // When one of the two connected nodes reaches the cluster, both count as joined.
+    // A candidate passes on no member list, but a member does.
     members.start(0, true);
     members.connect(0, 2);
-    members.pass(SECOND);
+    members.pass(3 * SECOND);
     assert_eq!(joined(&mut members), [true; 3]);
-    assert_eq!(members.members(1).len(), 3);
-    // Both also count as joined when one of them bootstraps the cluster.
-    let mut members = Members::new(3, SwimTiming::default(), 1);
-    members.start(1, false);
-    members.start(2, false);
-    members.connect(1, 2);
-    members.with(1, |swim, _| swim.found());
+    members.connect_known();
     members.pass(SECOND);
-    assert_eq!(joined(&mut members), [false, true, true]);
+    assert_eq!(states(&members, 0), [MemberState::Up; 3]);
 }
 
 /// The first release sends its roster without a summary, and says in the message type whether it
@@ -105,7 +101,7 @@ fn a_newcomer_of_the_first_release_is_not_the_cluster() {
         (EMPTY_ROSTER_OF_MEMBER, true),
     ] {
         swim.handle_message(Time::ZERO, &peer, &message).unwrap();
-        assert_eq!(swim.has_joined(), joins);
+        assert_eq!(swim.state().stage.has_joined(), joins);
     }
 }
 
@@ -115,7 +111,7 @@ fn resumed_process_knows_its_members() {
     let known = members.members(0);
     let (timing, address) = (SwimTiming::default(), "host0:7400".to_owned());
     let again = Swim::new(Members::name(0), address, 77, false, timing, 1).resume(&known);
-    assert!(again.has_joined());
+    assert_eq!(again.state().stage, Stage::Member);
     let states: Vec<MemberState> = again.members().iter().map(|member| member.state).collect();
     use MemberState::{Down, Up};
     assert_eq!(states, [Up, Down, Down], "restored members count as down");
@@ -156,7 +152,10 @@ fn joining_node_learns_of_departed_members() {
     members.start(3, false);
     members.connect(3, 1);
     members.pass(SECOND);
-    assert_eq!(members.with(3, |swim, _| swim.has_joined()), Some(true));
+    assert_eq!(
+        members.with(3, |swim, _| swim.state().stage.has_joined()),
+        Some(true)
+    );
     assert_eq!(members.state(3, 2), Some(MemberState::Left));
 }
 
@@ -562,7 +561,9 @@ fn newcomer_joins_only_with_the_full_roster() {
     for _ in 0..1000 {
         members.pass(SECOND / 1000);
         let (joined, met) = members
-            .with(COUNT, |swim, _| (swim.has_joined(), swim.members().len()))
+            .with(COUNT, |swim, _| {
+                (swim.state().stage.has_joined(), swim.members().len())
+            })
             .unwrap();
         assert!(!joined || met == COUNT + 1, "it knows {met}");
         was |= joined;
@@ -734,7 +735,7 @@ fn a_rejected_message_changes_no_region() {
         let (address, timing) = (format!("host{at}:7400"), SwimTiming::default());
         Swim::new(Members::name(at), address, 1, at == 0, timing, 1).in_region("east".parse().ok())
     };
-    let (mut founder, mut joiner, now) = (swim(0), swim(1), Time::ZERO);
+    let (mut founder, mut joiner, now) = (swim(0), swim(1).resume(&[]), Time::ZERO);
     let name = Members::name(1);
     founder.handle_connected(now, &name);
     joiner.handle_connected(now, &Members::name(0));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use dd_gossip::{Member, MemberState, Membership, Swim, SwimTiming, Time};
+use dd_gossip::{Member, MemberState, Membership, SwimTiming, Time};
 use dd_testkit::Rng;
 use dd_testkit::members::Members;
 
@@ -30,7 +30,6 @@ impl Rollout {
         let mut members = Members::new(size, SwimTiming::default(), seed);
         let mut rng = Rng::new(seed);
         members.of_nodes = Some(3);
-        members.configure = Swim::disposable;
         for (nodes, seconds) in [(0..3, 65 - overlap), (3..size, overlap)] {
             for at in nodes {
                 add(&mut members, at);
@@ -97,9 +96,9 @@ fn split_brains(size: usize, overlap: u32, spread: usize, moves: bool) -> Vec<u6
     let has_split_brain = |seed: &u64| {
         let mut rollout = Rollout::new(*seed, size, overlap);
         if moves {
-            rollout.split(3, 0, 3 + *seed as usize % 40);
+            rollout.split(3, 0, 50 + *seed as usize % 40);
         }
-        rollout.split(2, spread, 60);
+        rollout.split(2, spread, 100);
         rollout.has_majority(0..2) && rollout.has_majority(2..size)
     };
     (1..=runs).filter(has_split_brain).collect()
@@ -109,7 +108,8 @@ fn split_brains(size: usize, overlap: u32, spread: usize, moves: bool) -> Vec<u6
 fn a_proposal_to_remove_another_member_delays_a_removal() {
     let Rollout { mut members, .. } = Rollout::new(1, 4, 5);
     members.kill(3);
-    for _ in 0..20 {
+    members.pass(55 * SECOND);
+    for _ in 0..30 {
         members.with(2, |swim, now| {
             swim.handle_message(now, &Members::name(1), b"\x0d\x01n0")
                 .unwrap()
@@ -126,7 +126,7 @@ fn a_removal_finishes_beside_older_members_and_behind_a_backlog() {
     const PROPOSAL: u8 = 13;
     let ignore_proposals: fn(&[u8]) -> _ =
         |message| (message[0] != PROPOSAL).then_some(SECOND / 40);
-    for (delay_of, seconds) in [(ignore_proposals, 10), (|_| Some(3 * SECOND), 45)] {
+    for (delay_of, seconds) in [(ignore_proposals, 72), (|_| Some(3 * SECOND), 107)] {
         let Rollout { mut members, .. } = Rollout::new(1, 4, 5);
         members.delay_of = delay_of;
         members.kill(3);
@@ -164,8 +164,8 @@ mod slow {
             (0..20).for_each(|at| add(&mut members, at));
             members.pass(60 * SECOND);
             (0..4).for_each(|at| members.kill(at));
-            members.pass(15 * SECOND);
             (20..24).for_each(|at| add(&mut members, at));
+            members.pass(55 * SECOND);
             for visitor in 24..64 {
                 add(&mut members, visitor);
                 members.pass(SECOND);

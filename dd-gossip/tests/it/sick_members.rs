@@ -13,7 +13,7 @@ use crate::memory_pressure::{
     DAY, SECOND, THREE, adjust, cluster, isolate, press, run, set, stores, wall,
 };
 use crate::support::net::{Net, Sent};
-use crate::support::{cluster as cluster_id, craft, node, restarted};
+use crate::support::{cluster as cluster_id, craft, node, reconnect_without_logs, restarted};
 
 /// Makes `name` ignore all data, as a member with a hung disk does near its ceiling. It still
 /// answers requests and sends its own writes.
@@ -629,6 +629,7 @@ fn abandon_reconciliation(net: &mut Net) {
 #[test]
 fn a_write_does_not_restart_an_abandoned_reconciliation() {
     let mut net = cluster(&["a", "b"]);
+    reconnect_without_logs(&mut net, &["a", "b"]);
     abandon_reconciliation(&mut net);
     set(&mut net, "b", "new", 100, None);
     net.run_millis(SECOND);
@@ -642,12 +643,17 @@ fn a_write_does_not_restart_an_abandoned_reconciliation() {
 #[test]
 fn pushes_resume_once_the_receiver_of_an_abandoned_reconciliation_has_caught_up_elsewhere() {
     let mut net = cluster(&THREE);
+    reconnect_without_logs(&mut net, &THREE);
     net.disconnect("a", "c");
     abandon_reconciliation(&mut net);
     net.connect("a", "c");
-    while !stores(&net, "a", "user:499") {
-        assert!(net.deliver_one().is_some());
-    }
+    // Node a must hear of the events from c first, or it would ask b again.
+    net.pause_link("b", "a");
+    net.pause_link("a", "b");
+    net.run_millis(10 * SECOND);
+    assert!(stores(&net, "a", "user:499"));
+    net.release("b", "a");
+    net.release("a", "b");
     // Equal contexts would enable pushes too.
     set(&mut net, "a", "unequal", 100, None);
     net.run_millis(10);

@@ -5,6 +5,7 @@ use dd_gossip::{Replica, Time, Timing};
 
 use crate::memory_pressure::{SECOND, THREE, adjust, cluster, isolate, press, set};
 use crate::support::net::Net;
+use crate::support::reconnect_without_logs;
 
 const KEYS: usize = 6000;
 /// Memory ceilings as multiples of the data, and whether a snapshot of everything fits below them.
@@ -36,6 +37,7 @@ fn limit_a(net: &mut Net, factor: u64) {
 /// Returns a cluster in which a is sending all keys to c, which has stopped reading.
 fn stalled_transfer(names: &[&str], ceiling_factor: u64) -> Net {
     let mut net = cluster(names);
+    reconnect_without_logs(&mut net, names);
     isolate(&mut net, "c");
     write_all(&mut net, "a");
     net.connect("a", "c");
@@ -139,6 +141,7 @@ fn a_reconciliation_of_the_last_keys_keeps_the_others() {
 /// and b to c are paused.
 fn far_behind_two_writers() -> Net {
     let mut net = cluster(&THREE).without_log();
+    reconnect_without_logs(&mut net, &THREE);
     set(&mut net, "a", "old", 100, None);
     net.run_millis(SECOND);
     for name in ["a", "b"] {

@@ -309,7 +309,9 @@ fn equal_contexts_with_different_states_are_reported() {
 /// After sending its full context, a replica sends only deltas until a response times out.
 #[test]
 fn full_context_is_sent_once() {
-    let own = config("b", &["a"]);
+    let mut own = config("b", &["a"]);
+    // A replica that waits for the cluster's data sends its context as soon as it has them.
+    own.bootstrap = true;
     let (nonce, retry) = (own.nonce, own.timing.retry);
     let mut b = Replica::new(own, Time::ZERO);
     let mut scripted = ScriptedPeer::connect("a", &mut b, nonce);

@@ -229,7 +229,7 @@ fn votes_are_earned_as_soon_as_the_last_links_between_regions_work() {
     links.retain(|link| link.0 < link.1 && !late.contains(link));
     heal(&mut net, &links);
     net.run_millis(11_000);
-    assert!(net.replicas().all(|it| it.is_caught_up() && !it.votes()));
+    assert!(net.replicas().all(|it| !it.is_caught_up() && !it.votes()));
     heal(&mut net, &late);
     net.run_millis(5);
     assert!(net.replicas().all(Replica::votes));

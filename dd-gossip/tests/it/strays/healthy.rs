@@ -108,12 +108,13 @@ fn an_outdated_node_that_happens_to_bootstrap_is_reset() {
 #[test]
 fn an_emptied_node_that_writes_under_a_sealed_id_is_reset() {
     let mut world = with_c_removed("abc", Phase::Bootstrapped);
-    // Its clock is behind.
+    // Its clock is behind, and it has a fixed list, so it does not wait for an admission.
     let config = Config {
         replica: node("c").incarnation(1, 0),
+        peers: each("ab").map(node).collect(),
         ..world.config("c")
     };
-    world.net.put(Replica::joining(config, None, world.net.now));
+    world.net.put(Replica::new(config, world.net.now));
     world.write("c", "early");
     world.meet("abc");
     world.reset("c");

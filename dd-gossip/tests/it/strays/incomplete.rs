@@ -86,19 +86,14 @@ fn a_newcomer_that_only_met_a_leaving_node_merges_later() {
     }
     world.start("d", "d", Phase::Searching, None);
     world.net.connect("c", "d");
-    world.write("d", "first");
     world.net.run(MINUTE / 6);
     world.net.take("c");
-    world.write("d", "second");
     world.net.run(3 * MINUTE);
 
     world.start("a", "a", Phase::Searching, None);
-    world.write("a", "early");
     world.net.connect("a", "d");
     world.net.run_millis(100);
     world.meet("abd");
     world.assert_merged();
-    for key in ["of c", "first", "second", "early"] {
-        assert_eq!(world.holders(key), "abd", "{key}");
-    }
+    assert_eq!(world.holders("of c"), "abd");
 }

@@ -14,7 +14,9 @@ mod incomplete;
 use std::time::Duration;
 
 use crdt_core::LwwRegister;
-use dd_gossip::{Config, DiskLog, Member, MemberState, Membership, Replica, Restored, Timing};
+use dd_gossip::{
+    Config, DiskLog, Member, MemberState, Membership, NodeState, Replica, Restored, Stage, Timing,
+};
 use dd_testkit::FaultyDisk;
 
 use crate::support::net::Net;
@@ -47,16 +49,14 @@ impl Membership for View {
         0
     }
 
-    fn configured_size(&self) -> Option<usize> {
-        Some(3)
-    }
-
-    fn has_joined(&self) -> bool {
-        self.1 != Phase::Searching
-    }
-
-    fn has_begun(&self) -> bool {
-        self.1 == Phase::Bootstrapped
+    fn state(&self) -> NodeState {
+        let mut state = NodeState::at(match self.1 {
+            Phase::Searching => Stage::Searching,
+            Phase::Joined | Phase::Bootstrapped => Stage::Member,
+        });
+        state.min_size = Some(3);
+        state.has_bootstrapped = self.1 == Phase::Bootstrapped;
+        state
     }
 }
 

@@ -40,6 +40,18 @@ pub(crate) fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
     });
 }
 
+/// Reconnects `names` as replicas that accept no event logs, so that a long backlog takes a sync.
+pub(crate) fn reconnect_without_logs(net: &mut Net, names: &[&str]) {
+    for (at, name) in names.iter().enumerate() {
+        net[*name].disable_event_logs();
+        for other in &names[..at] {
+            net.disconnect(name, other);
+            net.connect(name, other);
+        }
+    }
+    net.settle();
+}
+
 /// Adds `by` to the key `counter`, on the node `name`.
 pub(crate) fn count(net: &mut Net, name: &str, by: i64) {
     net.write::<PnCounter>(name, "counter", |counter| counter.add(by));

@@ -91,6 +91,9 @@ pub(crate) fn sync_and_push() -> Recording {
     let config = receiving(config("b", &["a", "b"]));
     let mut net = Net::with(vec![super::config("a", &["a", "b"]), config.clone()]);
     changes(&mut net["a"], Time::ZERO);
+    // A replica that starts empty would also announce that.
+    let (sender, state) = (super::config("a", &["a", "b"]), net["a"].state());
+    net.put(Replica::restore(sender, state, Time::ZERO));
     net.write::<OrSet<String>>("b", "b", |set| {
         set.insert("of-b");
     });
