@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use dd_extension::types::{OrSet, PnCounter};
-use dd_extension::{BarrierError, Consistency, Key, StoreConfig, StoreError, Token};
+use dd_extension::{BarrierError, Consistency, Key, StopError, StoreConfig, StoreError, Token};
 use dd_testkit::MemoryNetwork;
 use tokio::time::Instant;
 
@@ -143,7 +143,7 @@ async fn stopping_the_store_fails_pending_barriers() {
     let store = a.store.clone();
     let waiting = tokio::spawn(async move { store.confirmed(MAJORITY).await });
     tokio::time::sleep(Duration::from_millis(100)).await;
-    a.dd.stop().await.unwrap();
+    assert_eq!(a.dd.stop().await, Err(StopError::TimedOut));
     let ended = soon(waiting).await.unwrap();
     assert_eq!(ended, Err(BarrierError::Store(StoreError::Stopped)));
     let after = a.store.refreshed(MAJORITY).await;

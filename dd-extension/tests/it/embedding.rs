@@ -26,6 +26,7 @@ async fn every_caller_of_stop_gets_the_result_of_the_same_shutdown() {
     script.never_close();
     let cluster = cluster_over(transport, "a", &["a", "b"]);
     let node = Node::start(cluster, StoreConfig::default()).await;
+    node.store.update(&HITS, |hits| hits.add(1)).unwrap();
     assert_eq!(node.dd.stop().now_or_never(), None);
     let timed_out = Err(StopError::TimedOut);
     let results = tokio::join!(node.dd.stop(), node.dd.stop());

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use dd_extension::by_bytes::{Budget, Supply};
 use dd_extension::types::PnCounter;
-use dd_extension::{BarrierError, Budgets, Consistency, Key, Keys, StoreConfig, StoreError};
+use dd_extension::{
+    BarrierError, Budgets, Consistency, Key, Keys, StopError, StoreConfig, StoreError,
+};
 use dd_testkit::MemoryNetwork;
 use futures::FutureExt;
 use futures::executor::block_on;
@@ -23,6 +25,7 @@ async fn elsewhere<R: Send + 'static>(run: impl FnOnce() -> R + Send + 'static) 
 async fn pair(network: &MemoryNetwork, deadline: Duration) -> [Node; 2] {
     let mut config = StoreConfig::local();
     config.deadline = deadline;
+    config.stop_timeout = Duration::from_secs(1);
     let start = |name| {
         let transport = Box::new(network.transport(id(name)));
         Node::start(cluster_over(transport, name, &["a", "b"]), config)
@@ -74,7 +77,7 @@ async fn timeouts_and_stops_wake_futures_on_any_executor() {
     let waits = elsewhere(move || block_on(store.confirmed(Consistency::All)));
     let (error, stopped) = tokio::join!(waits, c.dd.stop());
     assert_eq!(error, Err(BarrierError::Store(StoreError::Stopped)));
-    stopped.unwrap();
+    assert_eq!(stopped, Err(StopError::TimedOut));
     drop(b);
 }
 

@@ -62,7 +62,9 @@ async fn single_node_bootstraps_and_a_second_does_not_bootstrap_another_cluster(
     let late = tokio::spawn(late);
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert!(!late.is_finished(), "the node must not bootstrap a cluster");
-    let a = start("a", first, &[first]).await;
+    let a = config("a", first, &[first, other]).nodes(1);
+    let a = soon(Cluster::join_or_bootstrap(a)).await.unwrap();
+    let a = Node::start(a, StoreConfig::local()).await;
     let b = late.await.unwrap().unwrap();
     assert_eq!(b.members().len(), 2);
     assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(0));

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use dd_extension::types::{LwwRegister, PnCounter};
 use dd_extension::{
-    Budgets, Cluster, ClusterConfig, Key, Keys, MemberState, StopError, Store, StoreConfig,
-    StoreError,
+    Budgets, Cluster, ClusterConfig, DistributedData, Key, Keys, MemberState, StopError, Store,
+    StoreConfig, StoreError,
 };
 use dd_testkit::{Hub, HubFaults, TestCluster};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::links::{over, start_all};
-use crate::node::{Node, soon, until};
+use crate::links::{NAMES, attach, over, start_all};
+use crate::node::{Node, soon, start_in_background, until};
 use crate::warnings::Warnings;
 
 const HITS: Key<PnCounter> = Key::new("hits");
@@ -20,9 +20,12 @@ const SECOND: Duration = Duration::from_secs(1);
 
 type Pods = TestCluster<StoreConfig>;
 
+/// Starts the seeds `a`, `b` and `c`, and adds the pods `d` and `e`.
 async fn pods(latency: Duration) -> Pods {
     let builder = TestCluster::realistic(StoreConfig::default());
-    let pods = builder.latency(latency).leave_on_stop().start().await;
+    let mut pods = builder.latency(latency).start().await;
+    pods.join("d").await;
+    pods.join("e").await;
     pods.converged().await;
     sleep(5 * SECOND).await;
     pods
@@ -30,6 +33,14 @@ async fn pods(latency: Duration) -> Pods {
 
 async fn near_pods() -> Pods {
     pods(SECOND / 1000).await
+}
+
+/// Cuts the added pods off from the seeds.
+fn split(pods: &mut Pods) {
+    for seed in NAMES {
+        pods.cut(seed, "d");
+        pods.cut(seed, "e");
+    }
 }
 
 fn add(store: &Store, count: i64) {
@@ -49,7 +60,7 @@ fn state(cluster: &Cluster, name: &str) -> MemberState {
 async fn a_stop_under_write_load_keeps_every_accepted_write() {
     for latency in [SECOND / 1000, SECOND / 5] {
         let mut pods = pods(latency).await;
-        let writers = ["a", "b"].map(|name| {
+        let writers = ["d", "e"].map(|name| {
             let store = pods.store(name);
             tokio::spawn(async move {
                 let mut accepted = 0;
@@ -63,12 +74,12 @@ async fn a_stop_under_write_load_keeps_every_accepted_write() {
         sleep(SECOND).await;
         let (warnings, start) = (Warnings::containing(""), Instant::now());
         let _here = tracing::subscriber::set_default(warnings.clone());
-        pods.stop("a").await;
+        pods.stop("d").await;
         assert!(start.elapsed() < 2 * SECOND, "{:?}", start.elapsed());
         let accepted: i128 = join_all(writers).await.into_iter().flatten().sum();
         pods.converged().await;
         assert_eq!(hits(&pods.store("c")), accepted);
-        assert_eq!(state(&pods.cluster("c"), "a"), MemberState::Left);
+        assert_eq!(state(&pods.cluster("c"), "d"), MemberState::Left);
         assert_eq!(*warnings.0.lock().unwrap(), [""; 0]);
     }
 }
@@ -77,10 +88,10 @@ async fn a_stop_under_write_load_keeps_every_accepted_write() {
 async fn a_pod_that_stays_cut_off_fails_to_stop() {
     for outage in [Duration::ZERO, 30 * SECOND] {
         let mut pods = near_pods().await;
-        pods.isolate("a");
+        pods.isolate("d");
         sleep(outage).await;
-        add(&pods.store("a"), 20);
-        let error = pods.try_stop("a").await.unwrap_err();
+        add(&pods.store("d"), 20);
+        let error = pods.try_stop("d").await.unwrap_err();
         assert_eq!(error.downcast_ref(), Some(&StopError::TimedOut));
     }
 }
@@ -88,11 +99,11 @@ async fn a_pod_that_stays_cut_off_fails_to_stop() {
 #[tokio::test(start_paused = true)]
 async fn two_pods_that_stop_at_once_do_not_rely_on_each_other() {
     let mut pods = near_pods().await;
-    pods.isolate("c");
+    split(&mut pods);
     sleep(15 * SECOND).await;
-    add(&pods.store("a"), 1);
-    add(&pods.store("b"), 2);
-    let stops = join_all(["a", "b"].map(|name| pods.try_stop(name)));
+    add(&pods.store("d"), 1);
+    add(&pods.store("e"), 2);
+    let stops = join_all(["d", "e"].map(|name| pods.try_stop(name)));
     let (results, ()) = tokio::join!(stops, async {
         sleep(2 * SECOND).await;
         pods.heal();
@@ -104,11 +115,11 @@ async fn two_pods_that_stop_at_once_do_not_rely_on_each_other() {
 #[tokio::test(start_paused = true)]
 async fn a_pod_passes_on_the_writes_that_another_has_left_with_it() {
     let mut pods = near_pods().await;
-    pods.isolate("c");
+    split(&mut pods);
     sleep(15 * SECOND).await;
-    add(&pods.store("a"), 1);
-    pods.stop("a").await;
-    let (result, ()) = tokio::join!(pods.try_stop("b"), async {
+    add(&pods.store("d"), 1);
+    pods.stop("d").await;
+    let (result, ()) = tokio::join!(pods.try_stop("e"), async {
         sleep(2 * SECOND).await;
         pods.heal();
     });
@@ -120,43 +131,36 @@ async fn a_pod_passes_on_the_writes_that_another_has_left_with_it() {
 async fn a_stop_first_waits_for_open_permits() {
     let mut pods = near_pods().await;
     let seats = |name| pods.store(name).budgets(&Budgets::stock("seats/")).unwrap();
-    let (on_a, on_b) = (seats("a"), seats("b"));
-    soon(on_a.create("hall", 10)).await.unwrap();
-    let permit = soon(on_a.reserve("hall", 4)).await.unwrap();
-    let (result, ()) = tokio::join!(pods.try_stop("a"), async {
+    let (on_d, on_e) = (seats("d"), seats("e"));
+    soon(on_d.create("hall", 10)).await.unwrap();
+    let permit = soon(on_d.reserve("hall", 4)).await.unwrap();
+    let (result, ()) = tokio::join!(pods.try_stop("d"), async {
         sleep(4 * SECOND).await;
-        assert!(on_a.reserve("hall", 1).await.is_err());
+        assert!(on_d.reserve("hall", 1).await.is_err());
         permit.cancel().unwrap();
     });
     result.unwrap();
-    until(|| state(&pods.cluster("b"), "a") == MemberState::Left).await;
-    assert_eq!(on_b.left("hall"), Ok(Some(10)));
+    until(|| state(&pods.cluster("e"), "d") == MemberState::Left).await;
+    assert_eq!(on_e.left("hall"), Ok(Some(10)));
+}
+
+/// Returns the settings of a node whose seeds are the two others, so that it leaves when it stops.
+fn unnamed(hub: &Hub, name: &str) -> ClusterConfig {
+    let others = NAMES.iter().filter(|other| **other != name);
+    let seeds = others.map(|other| format!("{other}@host"));
+    seeds.fold(attach(hub, name).nodes(3), ClusterConfig::seed)
 }
 
 /// Starts three nodes over QUIC, of which `a` leaves on stop.
 async fn linked(adjust: impl Fn(&str, ClusterConfig) -> ClusterConfig) -> (Hub, Vec<Node>) {
     let hub = Hub::new(HubFaults::default());
-    let config = |name: &str| match adjust(name, over(&hub, name, "host")) {
-        config if name == "a" => config.leave_on_stop(),
-        config => config,
+    let config = |name: &str| match name {
+        "a" => adjust(name, unnamed(&hub, name)),
+        _ => adjust(name, over(&hub, name, "host")),
     };
     let nodes = start_all(config).await;
     sleep(5 * SECOND).await;
     (hub, nodes)
-}
-
-#[tokio::test(start_paused = true)]
-async fn all_pods_stop_quickly_in_turn_and_at_once() {
-    for at_once in [1, 2, 3] {
-        let (_hub, nodes) = linked(|_, config| config.leave_on_stop()).await;
-        for nodes in nodes.chunks(at_once) {
-            nodes.iter().for_each(|node| add(&node.store, 1));
-            let start = Instant::now();
-            let results = join_all(nodes.iter().map(|node| node.dd.stop())).await;
-            assert!(results.iter().all(Result::is_ok), "{results:?}");
-            assert!(start.elapsed() < SECOND, "{:?}", start.elapsed());
-        }
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -198,11 +202,10 @@ async fn a_pod_that_returns_after_its_grace_period_fails_to_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_has_shut_down_without_leaving_stays() {
-    let (_hub, nodes) = linked(|_, config| config).await;
-    for node in &nodes[1..] {
-        node.dd.stop().await.unwrap();
-    }
+async fn a_pod_fails_to_stop_if_the_other_members_have_crashed() {
+    let (_hub, mut nodes) = linked(|_, config| config).await;
+    nodes.truncate(1);
+    sleep(SECOND).await;
     add(&nodes[0].store, 1);
     assert_eq!(nodes[0].dd.stop().await, Err(StopError::TimedOut));
 }
@@ -235,14 +238,14 @@ async fn a_pod_hands_its_writes_to_another_region() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_waits_for_a_loading_member_to_fill_its_gaps() {
+async fn a_stop_waits_for_a_loading_node_to_fill_its_gaps() {
     const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
     let hub = Hub::new(HubFaults {
         bytes_per_sec: Some(200_000),
         ..HubFaults::default()
     });
-    let config = |name| over(&hub, name, "host").leave_on_stop();
-    let c = Cluster::bootstrap(config("c")).await.unwrap();
+    let config = |name| unnamed(&hub, name);
+    let c = Cluster::bootstrap(attach(&hub, "c")).await.unwrap();
     let c = Node::start(c, StoreConfig::default()).await;
     let a = soon(Cluster::join(config("a"))).await.unwrap();
     let a = Node::start(a, StoreConfig::default()).await;
@@ -252,42 +255,47 @@ async fn a_stop_waits_for_a_loading_member_to_fill_its_gaps() {
             .update(&VALUES.key(key), |it| it.set(&text))
             .unwrap();
     }
+    c.cluster.leave().await;
     c.dd.stop().await.unwrap();
     let b = soon(Cluster::join(config("b"))).await.unwrap();
-    let b = Node::start(b, StoreConfig::default()).await;
+    let b = start_in_background(b).await;
     sleep(SECOND / 2).await;
     add(&a.store, 1);
-    until(|| hits(&b.store) == 1).await;
-    let loaded = || b.store.all_keys_of(&VALUES).count();
+    until(|| hits(&b) == 1).await;
+    let loaded = || b.all_keys_of(&VALUES).count();
     assert!(loaded() < 5000, "the write has overtaken the sync");
     assert_eq!(a.dd.stop().await, Ok(()));
     assert_eq!(loaded(), 5000);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_loads_over_a_slow_link_stops_unless_it_is_cut_off() {
+async fn a_restarted_pod_that_loads_over_a_slow_link_leaves_cleanly() {
     const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
-    for (is_cut_off, expected) in [(false, Ok(())), (true, Err(StopError::TimedOut))] {
-        let hub = Hub::new(HubFaults {
-            bytes_per_sec: Some(8000),
-            ..HubFaults::default()
-        });
-        let config = |name| over(&hub, name, "host").leave_on_stop();
-        let a = Cluster::bootstrap(config("a")).await.unwrap();
-        let a = Node::start(a, StoreConfig::default()).await;
-        let text = "x".repeat(10_000);
-        for key in 0..200 {
-            a.store
-                .update(&VALUES.key(key), |it| it.set(&text))
-                .unwrap();
-        }
-        let b = soon(Cluster::join(config("b"))).await.unwrap();
-        let b = Node::start(b, StoreConfig::default()).await;
-        sleep(30 * SECOND).await;
-        hub.set_cut_off("b@host", is_cut_off);
-        sleep(SECOND).await;
-        let keys = b.store.status().unwrap().replica.keys;
-        assert!((1..200).contains(&keys), "{keys}");
-        assert_eq!(b.dd.stop().await, expected);
+    let hub = Hub::new(HubFaults::default());
+    let a = Cluster::bootstrap(attach(&hub, "a")).await.unwrap();
+    let a = Node::start(a, StoreConfig::default()).await;
+    let join = async || soon(Cluster::join(unnamed(&hub, "b"))).await.unwrap();
+    let b = Node::start(join().await, StoreConfig::default()).await;
+    add(&b.store, 1);
+    until(|| hits(&a.store) == 1).await;
+    drop(b);
+    let text = "x".repeat(10_000);
+    for key in 0..200 {
+        let key = VALUES.key(key);
+        a.store.update(&key, |it| it.set(&text)).unwrap();
     }
+    hub.set_faults(HubFaults {
+        bytes_per_sec: Some(8000),
+        ..HubFaults::default()
+    });
+    let (b, dd) = (join().await, DistributedData::new());
+    let (_, stopped) = tokio::join!(dd.start(&b, StoreConfig::default()), async {
+        sleep(30 * SECOND).await;
+        let keys = dd.get().unwrap().status().unwrap().replica.keys;
+        assert!((1..200).contains(&keys), "{keys}");
+        dd.stop().await
+    });
+    assert_eq!(stopped, Ok(()));
+    until(|| !state(&a.cluster, "b").is_member()).await;
+    assert_eq!(state(&a.cluster, "b"), MemberState::Left);
 }

@@ -220,6 +220,7 @@ async fn stop_blocked_by_peers_times_out() {
         StoreConfig::default(),
     )
     .await;
+    node.store.update(&HITS, |hits| hits.add(1)).unwrap();
     let error = soon(node.dd.stop()).await.unwrap_err();
     assert_eq!(error, StopError::TimedOut);
     assert!(!node.dd.is_started());

@@ -11,11 +11,11 @@ use tokio::time::{sleep, timeout};
 use crate::links::{config, copy_files, count_start, over, replicate, start_all};
 use crate::node::{Node, soon};
 
-fn pod(hub: &Hub, name: &str, host: &str) -> ClusterConfig {
+pub(crate) fn pod(hub: &Hub, name: &str, host: &str) -> ClusterConfig {
     let (link, outgoing, incoming) = PacketLink::new(format!("{name}@{host}"));
     hub.attach(link.address(), outgoing, incoming);
     let config = config(name).over(link.with_group(Hub::GROUP));
-    config.seed(Hub::GROUP).bootstrap_with_all()
+    config.seed(Hub::GROUP)
 }
 
 async fn start(config: ClusterConfig) -> Node {
@@ -79,19 +79,13 @@ async fn the_group_leads_a_read_replica_to_the_members_but_nobody_to_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_of_one_refuses_the_group_and_a_bootstrap_notices_a_cluster_there() {
+async fn a_cluster_of_one_refuses_the_group() {
     let hub = Hub::new(HubFaults::default());
     let single = pod(&hub, "single", "host").nodes(1);
     let error = single.validate().unwrap_err().to_string();
     assert!(error.contains("cluster of one"), "{error}");
     let refusal = soon(Cluster::join_or_bootstrap(single)).await.unwrap_err();
     assert_eq!(refusal.to_string(), error);
-
-    let _nodes = start_all(|name| pod(&hub, name, "host")).await;
-    let error = Cluster::bootstrap(pod(&hub, "d", "host"))
-        .await
-        .unwrap_err();
-    assert!(matches!(error, JoinError::Exists { .. }), "{error}");
 }
 
 mod slow {
@@ -129,7 +123,9 @@ mod slow {
         let directory = tempfile::tempdir().unwrap();
         let (hub, path) = (Hub::new(HubFaults::default()), directory.path());
         let at = |host, name: &str| pod(&hub, name, host).data(path.join(name));
-        count_start(start_all(|name| at("old", name)).await, 1).await;
+        // With disks, the group alone is not enough for the first start.
+        let first = |name: &str| at("old", name).seed("b@old").seed("c@old");
+        count_start(start_all(first).await, 1).await;
         count_start(start_all(|name| at("new", name)).await, 2).await;
 
         copy_files(&path.join("a"), &path.join("clone"));

@@ -40,22 +40,19 @@ fn lossy(hub: &Hub, name: &str, address: &str, lost: usize, is_inbound: bool) ->
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bootstrap_notices_a_cluster_although_its_first_tries_are_lost() {
+async fn a_single_node_finds_its_cluster_although_its_first_tries_are_lost() {
     for is_inbound in [false, true] {
         let hub = Hub::new(HubFaults::default());
-        let first = Cluster::bootstrap(lossy(&hub, "a", "a@host", 0, false).nodes(1)).await;
+        let first = Cluster::bootstrap(lossy(&hub, "a", "a@host", 0, false)).await;
         let _first = Node::start(first.unwrap(), StoreConfig::default()).await;
-        let second = |name| lossy(&hub, name, name, 5, is_inbound).seed("a@host");
 
         // This node hears no answer, so its handshake stays open meanwhile.
         let deaf = lossy(&hub, "deaf", "deaf", usize::MAX, true).seed("a@host");
         tokio::spawn(Cluster::join(deaf));
         sleep(Duration::from_millis(10)).await;
-        let error = Cluster::bootstrap(second("b")).await.unwrap_err();
-        assert!(matches!(error, JoinError::Exists { .. }), "{error}");
-        sleep(Duration::from_secs(10)).await;
 
-        let single = Cluster::join_or_bootstrap(second("c").seed("c").nodes(1)).await;
+        let single = lossy(&hub, "c", "c", 5, is_inbound).seed("a@host");
+        let single = soon(Cluster::join_or_bootstrap(single.seed("c").nodes(1))).await;
         let members = single.unwrap().members();
         assert!(members.iter().any(|it| it.node.as_str() == "a"));
     }

@@ -19,18 +19,27 @@ pub(crate) const NAMES: [&str; 3] = ["a", "b", "c"];
 const TEXT: Key<LwwRegister<String>> = Key::new("text");
 pub(crate) const STARTS: Key<PnCounter> = Key::new("starts");
 
-pub(crate) fn config(name: &str) -> ClusterConfig {
+fn identified(name: &str) -> ClusterConfig {
     let identity = Identity::dev(&cluster_id(), &id(name), "secret").unwrap();
     let config = ClusterConfig::new(([127, 0, 0, 1], 0).into());
-    config
-        .identity(identity.allow_dev_beyond_loopback())
-        .nodes(3)
+    config.identity(identity.allow_dev_beyond_loopback())
+}
+
+pub(crate) fn config(name: &str) -> ClusterConfig {
+    identified(name).nodes(3)
 }
 
 pub(crate) fn over(hub: &Hub, name: &str, host: &str) -> ClusterConfig {
     let (link, outgoing, incoming) = PacketLink::new(format!("{name}@{host}"));
     hub.attach(link.address(), outgoing, incoming);
     seeded(name, link)
+}
+
+/// Returns the settings of a node at the address `name@host`, without seeds or a minimum size.
+pub(crate) fn attach(hub: &Hub, name: &str) -> ClusterConfig {
+    let (link, outgoing, incoming) = PacketLink::new(format!("{name}@host"));
+    hub.attach(link.address(), outgoing, incoming);
+    identified(name).over(link)
 }
 
 fn seeded(name: &str, link: PacketLink) -> ClusterConfig {

@@ -7,10 +7,10 @@
     reason = "helpers of tests fail the test that called them"
 )]
 
-mod autoscale;
 mod backpressure;
 mod barriers;
 mod batches;
+mod bootstrap;
 mod broken_links;
 mod budgets;
 mod closures;
@@ -25,6 +25,7 @@ mod handles;
 mod history;
 mod history_limits;
 mod hostile;
+mod hung_disk;
 mod idle_rules;
 mod joining;
 mod json_errors;
@@ -37,6 +38,7 @@ mod link_group;
 mod link_handshakes;
 mod link_limits;
 mod links;
+mod loading;
 mod login_recipe;
 mod majorities;
 mod member_notes;
@@ -64,9 +66,12 @@ mod run_until;
 mod sales;
 mod scheduled_job;
 mod scripted;
+mod seeds;
 mod set_aside;
 mod stale_disks;
+mod starting;
 mod status;
+mod stopping;
 mod stranded_writes;
 mod streams;
 mod subscriptions;
@@ -81,3 +86,4 @@ mod updates;
 mod variables;
 mod warnings;
 mod web;
+mod wrappers;

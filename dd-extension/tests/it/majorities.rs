@@ -95,8 +95,15 @@ async fn a_waiting_write_needs_a_larger_majority_after_a_join() {
     let [a, _b, _c] = three_voters(&network).await;
     links(&["a", "d"], &["b", "c"], |a, b| network.cut(&id(a), &id(b)));
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
-    let (outcome, _d) = tokio::join!(a.store.confirmed(MAJORITY), join(&network, "d", 1));
-    let error = outcome.unwrap_err().to_string();
+    let wait_across_join = async {
+        loop {
+            let error = a.store.confirmed(MAJORITY).await.unwrap_err();
+            if state(&a, "d").is_some() {
+                return error.to_string();
+            }
+        }
+    };
+    let (error, _d) = tokio::join!(soon(wait_across_join), join(&network, "d", 1));
     assert!(error.contains("3 of 4"), "{error}");
 }
 

@@ -240,24 +240,24 @@ async fn membership_runs_without_a_store() {
     let network = MemoryNetwork::new();
     let a = swim(&network, "a", 1, None);
     let b = swim(&network, "b", 1, Some("a"));
-    let both = |cluster: &Cluster| {
-        let members = cluster.members();
-        members.len() == 2 && members.iter().all(|m| m.state == MemberState::Up)
-    };
-    until(|| both(&a) && both(&b)).await;
+    until(|| b.members().len() == 2).await;
+    // A node only becomes a member once its store has loaded the data.
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(a.members().len(), 1);
+    assert!(b.members().iter().all(|m| m.state == MemberState::Up));
     // A store that starts later connects to the existing members.
     let (first, second) = (DistributedData::new(), DistributedData::new());
     let one = first.start(&a, StoreConfig::default()).await.unwrap();
     one.update(&HITS, |hits| hits.add(1)).unwrap();
     let two = second.start(&b, StoreConfig::default()).await.unwrap();
-    soon(two.ready()).await.unwrap();
     assert_eq!(two.read(&HITS, |hits| hits.value()), Ok(1));
+    assert_eq!(a.members().len(), 2);
     // Dropping the last handle to a cluster shuts it down.
-    let c = swim(&network, "c", 1, Some("a"));
-    until(|| a.members().len() == 3).await;
+    let c = swim(&network, "c", 1, None);
+    let d = swim(&network, "d", 1, Some("c"));
+    until(|| d.members().len() == 2).await;
     drop(c);
-    let down = || a.members().iter().any(|m| m.state == MemberState::Down);
-    until(down).await;
+    until(|| d.members().iter().all(|m| m.node == id("d"))).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -390,14 +390,14 @@ async fn joining_nodes_that_meet_do_not_form_a_cluster() {
         assert_eq!(newcomers, [id(other)]);
         assert!(said.contains("had not joined a cluster either"), "{said}");
     }
-    // A node bootstraps even though its seed is waiting to join. The seed then joins it.
+    // A node that is waiting to join finds its seed once that has bootstrapped.
     let patient = config("b", at_b, at_a).join_timeout(Duration::from_secs(20));
     let (a, b) = tokio::join!(
-        Cluster::bootstrap(config("a", at_a, at_b)),
+        Cluster::bootstrap(at_address("a", at_a)),
         Cluster::join(patient)
     );
     let (a, b) = (a.unwrap(), b.unwrap());
-    assert_eq!((a.members().len(), b.members().len()), (2, 2));
+    assert_eq!((a.members().len(), b.members().len()), (1, 2));
 }
 
 #[tokio::test]
@@ -431,20 +431,12 @@ async fn restarted_store_counts_the_previous_members() {
 }
 
 #[tokio::test]
-async fn bootstrap_fails_if_a_cluster_is_running() {
+async fn bootstrap_refuses_seeds() {
     let a = Cluster::bootstrap(quic("a")).await.unwrap();
     let seed = a.local_addr().unwrap().to_string();
     let error = Cluster::bootstrap(quic("b").seed(&seed)).await.unwrap_err();
-    assert!(
-        matches!(&error, JoinError::Exists { nodes } if *nodes == [id("a")]),
-        "{error}"
-    );
-    let after = a.members();
-    let known = after.iter().find(|member| member.node == id("b"));
-    assert!(
-        known.is_none_or(|b| !b.state.is_member()),
-        "b must not count as a member: {known:?}"
-    );
+    assert!(matches!(error, JoinError::BootstrapWithSeeds), "{error}");
+    assert_eq!(a.members().len(), 1);
 }
 
 #[tokio::test]
@@ -493,6 +485,7 @@ async fn a_certificate_is_renewed_without_a_stop() {
     let first = Node::start(a.clone(), StoreConfig::local()).await;
     a.renew(issued(&new, "a")).unwrap();
     let b = Cluster::join(of(&new, "b").seed(&seed)).await.unwrap();
+    let b = Node::start(b, StoreConfig::local()).await;
     until(|| up(&first) == 2).await;
     // The renewed certificate stays in use after the store restarts.
     first.dd.stop().await.unwrap();

@@ -1,6 +1,7 @@
 //! Test helpers: a node with its store and lifecycle, and functions to wait for and compare nodes.
 
-use std::future::Future;
+use std::future::{Future, pending};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dd_extension::status::Problem;
@@ -40,6 +41,18 @@ impl Node {
         let transport = Box::new(MemoryNetwork::new().transport(id("a")));
         Self::start(cluster_over(transport, "a", &["a"]), config).await
     }
+}
+
+/// Returns the store of a new node while that is still loading. It runs until the test ends.
+pub(crate) async fn start_in_background(cluster: Cluster) -> Store {
+    let dd = Arc::new(DistributedData::new());
+    let starting = Arc::clone(&dd);
+    tokio::spawn(async move {
+        let _started = starting.start(&cluster, StoreConfig::default()).await;
+        pending::<()>().await;
+    });
+    until(|| dd.is_started()).await;
+    dd.get().unwrap()
 }
 
 /// Starts a fully connected set of nodes on `network`.

@@ -119,11 +119,12 @@ async fn removal_is_not_advised_during_a_likely_partition() {
     );
     let is_told_to_remove = |status: &StoreStatus| {
         let remedy = status.problems()[0].remedy.clone();
-        remedy.contains("replaced under new names, remove them")
+        remedy.contains("If these nodes no longer exist, remove them")
     };
-    for (nodes, is_told) in [(3, true), (6, false)] {
-        cut.expected_nodes = Some(nodes);
-        assert_eq!(is_told_to_remove(&cut), is_told, "{nodes}");
+    // Without a disk, members may have been replaced even in a cluster of the minimum size.
+    for (nodes, is_told) in [(Some(3), true), (Some(6), true), (None, false)] {
+        cut.expected_nodes = nodes;
+        assert_eq!(is_told_to_remove(&cut), is_told, "{nodes:?}");
     }
     let two = beside(&half).await;
     assert_eq!(texts(&two.problems()), ["x is down", "y is down"]);

@@ -113,12 +113,20 @@ async fn certificate_from_another_authority_is_refused() {
 
 #[tokio::test]
 async fn refusals_before_the_store_started_are_reported() {
-    let (ours, theirs) = (Authority::new(&cluster_id()), Authority::new(&cluster_id()));
-    let a = join(issued(&ours.unwrap(), "a"), &[]).await;
-    // b tries its seed before bootstrapping its own cluster, and is refused.
-    let config = config(issued(&theirs.unwrap(), "b")).seed(address(&a));
-    let cluster = Cluster::bootstrap(config).await.unwrap();
-    let b = Node::start(cluster, StoreConfig::local()).await;
+    let [ours, theirs] = [(); 2].map(|()| Authority::new(&cluster_id()).unwrap());
+    let a = join(issued(&ours, "a"), &[]).await;
+    // b is refused at its first seed, and only later finds its own cluster at the second.
+    let second = dd_testkit::free_address().unwrap();
+    let (progress, mut waiting) = tokio::sync::watch::channel(String::new());
+    let searching = config(issued(&theirs, "b")).nodes(2).tell_waiting(progress);
+    let searching = searching.seed(address(&a)).seed(second.to_string());
+    let (cluster, _c) = tokio::join!(soon(Cluster::join_or_bootstrap(searching)), async {
+        let is_refused = waiting.wait_for(|text| text.contains("authority"));
+        soon(is_refused).await.unwrap();
+        let c = ClusterConfig::new(second).identity(issued(&theirs, "c"));
+        Node::start(Cluster::bootstrap(c).await.unwrap(), StoreConfig::local()).await
+    });
+    let b = Node::start(cluster.unwrap(), StoreConfig::local()).await;
     let told = refusals(&b.store);
     let of_seed = |(whom, why): &(String, String)| {
         *whom == format!("seed {}", address(&a)) && why.contains("authority")

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dd_extension::types::{LwwRegister, PnCounter};
 use dd_extension::{
-    Budgets, Consistency, Durability, Key, MemberState, Role, StoreConfig, StoreError, SwimTiming,
+    Budgets, Consistency, Durability, Key, MemberState, Role, StopError, StoreConfig, StoreError,
+    SwimTiming, UpdateError,
 };
 use dd_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep, timeout};
@@ -150,8 +151,42 @@ async fn an_isolated_node_reaches_no_new_node_and_can_be_stopped() {
     add(&cluster, "c", 1);
     cluster.join("d").await;
     sleep(2 * SECOND).await;
-    cluster.stop("c").await;
+    let error = cluster.try_stop("c").await.unwrap_err();
+    assert_eq!(error.downcast_ref(), Some(&StopError::TimedOut));
     assert_eq!(hits(&cluster, "d"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_added_node_loads_first_and_leaves_while_an_initial_one_stays() {
+    let folder = tempfile::tempdir().unwrap();
+    for builder in [realistic(), realistic().data(&folder)] {
+        let mut cluster = settled(builder).await;
+        add(&cluster, "a", 1);
+        cluster.join("d").await;
+        let early = cluster.store("d").update(&HITS, |hits| hits.add(1));
+        assert_eq!(early, Err(UpdateError::ReadOnly.into()));
+        assert_eq!(cluster.cluster("a").members().len(), 3);
+        cluster.converged().await;
+        add(&cluster, "d", 1);
+        sleep(3 * SECOND).await;
+        for node in ["d", "c"] {
+            cluster.stop(node).await;
+        }
+        sleep(15 * SECOND).await;
+        assert_eq!(state(&cluster, "a", "d"), MemberState::Left);
+        assert_eq!(state(&cluster, "a", "c"), MemberState::Down);
+        assert_eq!(hits(&cluster, "a"), 2);
+
+        // The node that has left is no seed, so it does not hold up a restart of the others.
+        cluster.restart_together(&ALL).await;
+        cluster.converged().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "start with at least two")]
+async fn no_node_can_join_a_single_one() {
+    realistic().nodes(&["a"]).start().await.join("b").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,13 +254,11 @@ async fn acknowledged_writes_survive_the_crash_of_all_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-#[should_panic(expected = "node c did not join")]
-async fn empty_nodes_only_start_as_a_majority() {
+#[should_panic(expected = "start all initial nodes with `restart_together`")]
+async fn empty_nodes_do_not_start_without_an_initial_node() {
     let mut cluster = settled(realistic()).await;
     ALL.iter().for_each(|node| cluster.crash(node));
-    cluster.isolate("c");
     cluster.restart_together(&["a", "b"]).await;
-    cluster.restart("c").await;
 }
 
 #[tokio::test(start_paused = true)]

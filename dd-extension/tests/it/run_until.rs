@@ -15,7 +15,7 @@ use futures::future::try_join_all;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::links::{over, start_with};
+use crate::links::{NAMES, over, start_with};
 use crate::node::{Node, soon, until};
 use crate::warnings::Warnings;
 
@@ -31,7 +31,7 @@ struct Scene {
 }
 
 fn config(hub: &Hub, name: &str) -> ClusterConfig {
-    over(hub, name, "host").leave_on_stop()
+    over(hub, name, "host")
 }
 
 impl Scene {
@@ -61,6 +61,17 @@ impl Scene {
         assert_eq!(a.store.read(&HITS, |it| it.value()), Ok(hits));
         assert!(!self.dd.is_started());
     }
+
+    /// Checks that the pod has stopped, and that no member counts it.
+    async fn assert_no_member(&self) {
+        sleep(SECOND).await;
+        for member in &self.members {
+            let members = member.cluster.members().into_iter();
+            let counted = Vec::from_iter(members.filter(|it| it.state.is_member()));
+            assert_eq!(counted.len(), NAMES.len(), "{counted:?}");
+        }
+        assert!(!self.dd.is_started());
+    }
 }
 
 fn has_left(cluster: &Cluster, name: &str) -> bool {
@@ -76,7 +87,7 @@ async fn add_hit(store: &Store) -> Result<(), Error> {
 #[tokio::test(start_paused = true)]
 async fn a_signal_during_the_search_leaves_no_member_behind() {
     let hub = Hub::new(HubFaults::default());
-    let of_three = |name| config(&hub, name).bootstrap_with_all();
+    let of_three = |name| config(&hub, name);
     let first = tokio::spawn(Cluster::join_or_bootstrap(of_three("a")));
     let dd = DistributedData::new();
     let service = async |_, _, _| Err(Error::other("the service must not run"));
@@ -86,7 +97,9 @@ async fn a_signal_during_the_search_leaves_no_member_behind() {
 
     let others = ["b", "c"].map(|name| Cluster::join_or_bootstrap(of_three(name)));
     let _others = soon(try_join_all(others)).await.unwrap();
-    assert!(has_left(&first.await.unwrap().unwrap(), "d"));
+    let members = first.await.unwrap().unwrap().members();
+    let names = Vec::from_iter(members.iter().map(|it| it.node.as_str()));
+    assert_eq!(names, NAMES);
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,7 +113,7 @@ async fn a_signal_before_readiness_drops_the_service() {
     };
     scene.run(service).await.unwrap();
     assert!(began.elapsed() < StoreConfig::default().stop_timeout);
-    scene.assert_left_with(0).await;
+    scene.assert_no_member().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -203,7 +216,7 @@ async fn an_error_of_the_service_does_not_hide_lost_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_store_does_not_start_leaves() {
+async fn a_node_whose_store_does_not_start_leaves_no_member_behind() {
     let scene = Scene::new().await;
     let mut settings = StoreConfig::default();
     settings.durability = Durability::Acknowledged;
@@ -212,7 +225,7 @@ async fn a_node_whose_store_does_not_start_leaves() {
     let run = scene.dd.run_until(pending(), cluster, settings, service);
     let error = soon(run).await.unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(StartError::Config(_))));
-    scene.assert_left_with(0).await;
+    scene.assert_no_member().await;
 }
 
 #[tokio::test(start_paused = true)]

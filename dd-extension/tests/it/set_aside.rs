@@ -27,7 +27,9 @@ async fn start(network: &MemoryNetwork, name: &str, generation: u64, data: Optio
     if let Some(data) = data {
         cluster = cluster.data(data).unwrap();
     }
-    Node::start(cluster, StoreConfig::default()).await
+    let node = Node::start(cluster, StoreConfig::default()).await;
+    until(|| node.store.is_ready()).await;
+    node
 }
 
 /// Waits for a commit without letting the paused clock run ahead of the disk thread.

@@ -1,7 +1,8 @@
-//! A stop warns if it may lose writes, and only then.
+//! A stop fails and warns if it may lose writes, and only then.
 
 use std::time::Duration;
 
+use dd_extension::StopError;
 use dd_testkit::HubFaults;
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +32,8 @@ async fn stop_after_write(outage_secs: Option<u64>, leaves: bool) -> (usize, u64
     if leaves {
         nodes[0].cluster.leave().await;
     }
-    assert_eq!(nodes[0].dd.stop().await, Ok(()));
+    let expected = outage_secs.map_or(Ok(()), |_| Err(StopError::TimedOut));
+    assert_eq!(nodes[0].dd.stop().await, expected);
     let count = warnings.0.lock().unwrap().len();
     (count, start.elapsed().as_secs())
 }
@@ -43,13 +45,13 @@ async fn a_stop_in_a_healthy_cluster_logs_no_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_has_no_peers_warns_and_does_not_wait() {
-    assert_eq!(stop_after_write(Some(15), false).await, (1, 0));
-    assert_eq!(stop_after_write(Some(15), true).await, (1, 0));
+async fn a_node_that_has_no_peers_waits_for_one_and_then_fails() {
+    assert_eq!(stop_after_write(Some(15), false).await, (1, 10));
+    assert_eq!(stop_after_write(Some(15), true).await.0, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_whose_peers_have_just_fallen_silent_warns() {
-    assert_eq!(stop_after_write(Some(0), false).await, (1, 5));
+async fn a_node_whose_peers_have_just_fallen_silent_fails() {
+    assert_eq!(stop_after_write(Some(0), false).await, (1, 10));
     assert_eq!(stop_after_write(Some(0), true).await.0, 1);
 }

@@ -23,7 +23,9 @@ fn votes(node: &Node) -> bool {
 }
 
 async fn assert_no_majority(node: &Node) {
-    node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+    // Only a member accepts writes, and those here are ready.
+    let written = node.store.update(&HITS, |hits| hits.add(1));
+    assert_eq!(written.is_ok(), node.store.is_ready());
     let (write, read) = tokio::join!(
         node.store.confirmed(MAJORITY),
         node.store.refreshed(MAJORITY)
@@ -59,7 +61,7 @@ async fn a_joining_node_is_ready_only_with_the_data_of_the_cluster() {
     network.heal(&id("a"), &id("c"));
     soon(b.store.ready()).await.unwrap();
     assert_eq!(problems_of(&b.store, "not_joined"), []);
-    assert_eq!(b.store.read(&HITS, |hits| hits.value()), Ok(12));
+    assert_eq!(b.store.read(&HITS, |hits| hits.value()), Ok(10));
     until(|| c.store.is_ready() && votes(&b) && votes(&c)).await;
     soon(b.store.confirmed(MAJORITY)).await.unwrap();
 }
@@ -75,6 +77,7 @@ async fn nodes_that_start_before_joining_do_not_make_a_minority_a_majority() {
     }
     let d = start(&network, "d", Some("a")).await;
     let e = start(&network, "e", Some("a")).await;
+    until(|| d.store.is_ready() && e.store.is_ready()).await;
     sleep(Duration::from_secs(30)).await;
     for node in [&voters[0], &d, &e] {
         assert_no_majority(node).await;
@@ -89,7 +92,9 @@ async fn nodes_that_bootstrap_after_their_stores_start_become_ready() {
         let mut nodes = Vec::new();
         for (seed, name) in (1..).zip(names) {
             let mut transport = Box::new(network.transport(id(name)));
-            dd_extension::Transport::seed(transport.as_mut(), "a").unwrap();
+            for seed in names {
+                dd_extension::Transport::seed(transport.as_mut(), seed).unwrap();
+            }
             let swim = Swim::new(
                 id(name),
                 (*name).to_owned(),

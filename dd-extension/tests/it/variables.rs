@@ -17,7 +17,7 @@ fn read(name: &str, value: &str) -> Result<ClusterConfig, Error> {
         ("NODES", "3"),
         ("LISTEN", "127.0.0.1:0"),
         ("SEED", "127.0.0.1:9"),
-        ("LEAVE_ON_STOP", "true"),
+        ("IN_MEMORY", "true"),
         ("SECRET_FILE", file.path().to_str().unwrap()),
         (name, value),
     ];
@@ -33,8 +33,8 @@ async fn failure(name: &str, value: &str) -> String {
 
 #[tokio::test]
 async fn a_secret_in_the_wrong_variable_is_not_printed() {
-    let names =
-        "CLUSTER NODE NODES LISTEN SEED ADVERTISE JOIN_ONLY REMOVAL_GRACE SECRET SECRET_FILE";
+    let names = "CLUSTER NODE NODES LISTEN SEED ADVERTISE JOIN_ONLY REMOVAL_GRACE SECRET \
+        SECRET_FILE IN_MEMORY BOOTSTRAP_UNTIL";
     for name in names.split(' ') {
         for secret in [HEX, BASE64] {
             let message = failure(name, secret).await;

@@ -31,6 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn main() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let mut nodes = start_all(directory.path())?;
+    catch_up(&mut nodes).await?;
     nodes[0].update::<PnCounter>("visits", |visits| visits.add(1))?;
     confirm(&mut nodes).await?;
     println!("a majority has the visit");
@@ -89,6 +90,14 @@ async fn run_until(nodes: &mut [Node], is_done: impl Fn(&[Node]) -> bool) -> Res
     timeout(TIMEOUT, run).await?
 }
 
+/// Waits until all `nodes` have found their cluster and loaded its data.
+async fn catch_up(nodes: &mut [Node]) -> Result<()> {
+    run_until(nodes, |it| {
+        it.iter().all(|node| node.replica.is_caught_up())
+    })
+    .await
+}
+
 /// Waits until a majority has the writes of the first node.
 async fn confirm(nodes: &mut [Node]) -> Result<()> {
     let confirm = nodes[0].replica.begin_confirm_at(Consistency::majority())?;
@@ -110,7 +119,7 @@ async fn refresh(nodes: &mut [Node]) -> Result<()> {
 }
 
 fn is_majority(node: &Node, count: usize) -> bool {
-    count >= Consistency::majority().needed(node.replica.nodes())
+    count >= node.replica.needed(Consistency::majority())
 }
 
 fn count(node: &Node, key: &str) -> i128 {

@@ -35,7 +35,7 @@ pub(crate) struct Node {
     started: Instant,
     timer: Pin<Box<Sleep>>,
     commit_at: Time,
-    /// The membership's `version` and `has_joined` when the replica last got the members.
+    /// The membership's `version` and `state` when the replica last got the members.
     version: Option<(u64, NodeState)>,
     /// The connected peers, each with the frames that wait for room in its send queue.
     peers: BTreeMap<NodeId, VecDeque<Bytes>>,
@@ -108,7 +108,8 @@ impl Node {
         self.replica.values(wall()).view::<T>(key.as_bytes())
     }
 
-    /// Changes the value at `key`. The next [`poll`](Self::poll) sends the change.
+    /// Changes the value at `key`. The next [`poll`](Self::poll) sends the change. This fails on a
+    /// new node until it has loaded the data and is a member.
     pub(crate) fn update<T: Crdt>(
         &mut self,
         key: &str,

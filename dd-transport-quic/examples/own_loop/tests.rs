@@ -64,12 +64,15 @@ async fn the_owned_keys_of_a_crashed_node_are_deleted() -> Result<()> {
 async fn an_early_majority_write_waits_for_a_real_majority() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let mut nodes = start_all(directory.path())?;
-    nodes[0].update::<PnCounter>("visits", |visits| visits.add(1))?;
+    let visit = |node: &mut Node| node.update::<PnCounter>("visits", |visits| visits.add(1));
+    assert!(visit(&mut nodes[0]).is_err(), "it is no member yet");
     let alone = timeout(Duration::from_millis(200), confirm(&mut nodes[..1])).await;
     assert!(
         alone.is_err(),
         "a node that knows no members confirmed alone"
     );
+    catch_up(&mut nodes).await?;
+    visit(&mut nodes[0])?;
     confirm(&mut nodes).await?;
     assert!(nodes[1..].iter().any(|node| count(node, "visits") == 1));
     nodes.rotate_left(2);
@@ -84,6 +87,7 @@ async fn all_nodes_restart_from_their_disks_after_a_crash() -> Result<()> {
     for round in 0..3 {
         let mut nodes = start_all(directory.path())?;
         assert!(all_count("starts", round)(&nodes));
+        catch_up(&mut nodes).await?;
         nodes[0].update::<PnCounter>("starts", |starts| starts.add(1))?;
         confirm(&mut nodes).await?;
         refresh(&mut nodes).await?;
@@ -105,26 +109,57 @@ async fn a_restarted_node_knows_its_members_before_it_meets_them() -> Result<()>
     Ok(())
 }
 
-#[tokio::test]
-async fn nodes_on_a_link_find_each_other_through_one_seed() -> Result<()> {
+/// Starts the node `name` on a link, where its name is its address.
+fn start_on(hub: &Hub, name: &str, seeds: &[&str], directory: &Path) -> Result<Node> {
+    let (link, outgoing, incoming) = PacketLink::new(name);
+    hub.attach(name, outgoing, incoming);
+    let mut config = QuicConfig::new("127.0.0.1:0".parse()?);
+    config.link = Some(link);
+    let identity = Identity::dev(&"shop".parse()?, &name.parse()?, "a secret")?;
+    let transport = QuicTransport::bind(identity.allow_dev_beyond_loopback(), config)?;
+    let seeds = Vec::from_iter(seeds.iter().map(ToString::to_string));
+    let directory = directory.join(name);
+    Node::start(transport, name.to_owned(), &seeds, NAMES.len(), &directory)
+}
+
+async fn start_all_on(hub: &Hub, directory: &Path) -> Result<Vec<Node>> {
+    let nodes = NAMES.map(|name| start_on(hub, name, &NAMES, directory));
+    let mut nodes = nodes.into_iter().collect::<Result<Vec<_>>>()?;
+    catch_up(&mut nodes).await?;
+    Ok(nodes)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_on_a_link_finds_all_others_through_one_seed() -> Result<()> {
     let (directory, hub) = (tempfile::tempdir()?, Hub::new(HubFaults::default()));
-    let mut nodes = Vec::new();
-    for name in NAMES {
-        let (link, outgoing, incoming) = PacketLink::new(name);
-        hub.attach(name, outgoing, incoming);
-        let mut config = QuicConfig::new("127.0.0.1:0".parse()?);
-        config.link = Some(link);
-        let identity = Identity::dev(&"shop".parse()?, &name.parse()?, "a secret")?;
-        let transport = QuicTransport::bind(identity.allow_dev_beyond_loopback(), config)?;
-        let (seeds, directory) = (["a".to_owned()], directory.path().join(name));
-        nodes.push(Node::start(
-            transport,
-            name.to_owned(),
-            &seeds,
-            3,
-            &directory,
-        )?);
-    }
-    let is_meshed = |node: &Node| node.replica.connected_members() == 2 && node.replica.votes();
+    let mut nodes = start_all_on(&hub, directory.path()).await?;
+    nodes.push(start_on(&hub, "d", &["a"], directory.path())?);
+    let is_meshed = |node: &Node| node.replica.connected_members() == 3 && node.replica.votes();
     run_until(&mut nodes, |nodes| nodes.iter().all(is_meshed)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_crashed_while_loading_does_not_serve_its_part_of_the_data() -> Result<()> {
+    let (directory, hub) = (tempfile::tempdir()?, Hub::new(HubFaults::default()));
+    let mut nodes = start_all_on(&hub, directory.path()).await?;
+    // Long keys make the load slow.
+    let names = Vec::from_iter((0..400).map(|key| format!("{key:x<999}")));
+    for name in &names {
+        nodes[0].update::<PnCounter>(name, |it| it.add(1))?;
+    }
+    let keys = |node: &Node| names.iter().filter(|name| stores(node, name)).count();
+    run_until(&mut nodes, |it| it.iter().all(|node| keys(node) == 400)).await?;
+    hub.set_faults(HubFaults {
+        bytes_per_sec: Some(20_000),
+        ..HubFaults::default()
+    });
+    nodes.push(start_on(&hub, "d", &NAMES, directory.path())?);
+    run_until(&mut nodes, |nodes| keys(&nodes[3]) >= 200).await?;
+
+    hub.set_cut_off("d", true);
+    nodes.pop();
+    let mut alone = [start_on(&hub, "d", &NAMES, directory.path())?];
+    assert!((1..400).contains(&keys(&alone[0])));
+    assert!(catch_up(&mut alone).await.is_err());
+    Ok(())
 }

@@ -222,24 +222,3 @@ async fn an_unusable_link_is_refused_with_the_reason() {
     soon(Node { transport }.closed()).await;
     drop(bind(link).unwrap());
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_probe_that_waited_for_its_seed_survives_the_loss_of_the_first_answer() {
-    let hub = Hub::new(HubFaults::default());
-    let config = over(attached(&hub, "b", 1200));
-    let seed = QuicTransport::bind_paused(identity("b", "secret"), config).unwrap();
-    let mut config = over(attached(&hub, "a", 1200));
-    config.probe_seeds();
-    let mut a = Node::with(identity("a", "secret"), config);
-    a.transport.seed("b").unwrap();
-    // The probe has just retransmitted, and next does so at 2.8 s.
-    sleep(Duration::from_millis(1450)).await;
-    let start = Instant::now();
-    hub.set_faults(OUTAGE);
-    seed.start_accepting();
-    sleep(Duration::from_millis(10)).await;
-    hub.set_faults(HubFaults::default());
-    a.connected("b").await;
-    let took = start.elapsed();
-    assert!(took < Duration::from_millis(500), "{took:?}");
-}

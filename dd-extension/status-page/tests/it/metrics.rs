@@ -254,7 +254,7 @@ async fn every_problem_kind_is_documented() {
         .lines()
         .filter_map(|line| line.strip_prefix("dd_problems{kind=\"")?.split('"').next())
         .collect();
-    assert!(kinds.contains(&"too_many_nodes"), "{metrics}");
+    assert!(kinds.contains(&"not_in_seeds"), "{metrics}");
     for kind in kinds {
         let name = format!("`{kind}`");
         assert!(severities.contains(&name), "metrics.md lacks {name}");
