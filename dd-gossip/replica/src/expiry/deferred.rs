@@ -59,5 +59,6 @@ impl Expiry {
             }
         }
         self.delete_stale_owned_keys(core, now);
+        self.restore_owned_keys(core, now);
     }
 }
