@@ -177,9 +177,9 @@ impl Driver {
             at: Time::ZERO,
             patience: FIRST_PATIENCE,
         };
-        let mut is_possible = true;
+        let (is_searching, mut is_possible) = (self.is_searching(), true);
         self.poll_peers_until(|replica, now, polling| {
-            is_possible = successors.are_possible(replica);
+            is_possible = is_searching || successors.are_possible(replica);
             !is_possible || hand_over.advance(replica, now, polling)
         })
         .await;
@@ -193,6 +193,11 @@ impl Driver {
                 || replica.members_not_stopped().next().is_none()
         })
         .await;
+    }
+
+    /// Returns true if this node knows no members, although some may still list it.
+    pub(super) fn is_searching(&self) -> bool {
+        !self.network.membership().state().stage.has_joined()
     }
 
     /// Returns true if no member has ever counted this node.

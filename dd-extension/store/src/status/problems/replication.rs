@@ -86,9 +86,13 @@ impl Diagnosis<'_> {
                 "this node started empty, and can't reach the members that may have the data: {}",
                 listed(&status.replica.lost_with_data)
             );
-            let remedy = "Start one of them, or fix the network. If they are gone for good, give \
-                up their data: remove them with `dd-node remove` (`Cluster::remove` in Rust), or \
-                restart this node without them in its static member list";
+            let remedy = match status.stage.is_candidate() {
+                true => "Start one of them, or fix the network. Otherwise this node soon searches \
+                    for its cluster again",
+                false => "Start one of them, or fix the network. If they are gone for good, give \
+                    up their data: remove them with `dd-node remove` (`Cluster::remove` in Rust), \
+                    or restart this node without them in its static member list",
+            };
             self.report(ProblemKind::CatchingUp, text, remedy);
         } else if !status.replica.caught_up {
             let text = "this node has not caught up with the others yet".to_owned();
