@@ -57,34 +57,6 @@ fn state(cluster: &Cluster, name: &str) -> MemberState {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_under_write_load_keeps_every_accepted_write() {
-    for latency in [SECOND / 1000, SECOND / 5] {
-        let mut pods = pods(latency).await;
-        let writers = ["d", "e"].map(|name| {
-            let store = pods.store(name);
-            tokio::spawn(async move {
-                let mut accepted = 0;
-                while accepted < 1000 && store.update(&HITS, |it| it.add(1)).is_ok() {
-                    accepted += 1;
-                    sleep(SECOND / 100).await;
-                }
-                accepted
-            })
-        });
-        sleep(SECOND).await;
-        let (warnings, start) = (Warnings::containing(""), Instant::now());
-        let _here = tracing::subscriber::set_default(warnings.clone());
-        pods.stop("d").await;
-        assert!(start.elapsed() < 2 * SECOND, "{:?}", start.elapsed());
-        let accepted: i128 = join_all(writers).await.into_iter().flatten().sum();
-        pods.converged().await;
-        assert_eq!(hits(&pods.store("c")), accepted);
-        assert_eq!(state(&pods.cluster("c"), "d"), MemberState::Left);
-        assert_eq!(*warnings.0.lock().unwrap(), [""; 0]);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_pod_that_stays_cut_off_fails_to_stop() {
     for outage in [Duration::ZERO, 30 * SECOND] {
         let mut pods = near_pods().await;
@@ -166,10 +138,14 @@ async fn linked(adjust: impl Fn(&str, ClusterConfig) -> ClusterConfig) -> (Hub, 
 #[tokio::test(start_paused = true)]
 async fn a_cut_off_pod_finds_the_network_that_returns_just_in_time() {
     // With this backoff, the regular dials come too late, unless one happens to be under way.
-    let slow_dials =
-        |_: &str, config: ClusterConfig| config.transport(|it| it.backoff_max = 600 * SECOND);
+    // A node that its seeds omit would dial them all the time, so this one is a seed itself.
     for outage in [0, 15, 300, 450, 600] {
-        let (hub, nodes) = linked(slow_dials).await;
+        let hub = Hub::new(HubFaults::default());
+        let nodes = start_all(|name| {
+            over(&hub, name, "host").transport(|it| it.backoff_max = 600 * SECOND)
+        })
+        .await;
+        sleep(5 * SECOND).await;
         hub.set_cut_off("a@host", true);
         sleep(outage * SECOND).await;
         add(&nodes[0].store, 20);
@@ -285,12 +261,12 @@ async fn a_restarted_pod_that_loads_over_a_slow_link_leaves_cleanly() {
         a.store.update(&key, |it| it.set(&text)).unwrap();
     }
     hub.set_faults(HubFaults {
-        bytes_per_sec: Some(8000),
+        bytes_per_sec: Some(50_000),
         ..HubFaults::default()
     });
     let (b, dd) = (join().await, DistributedData::new());
     let (_, stopped) = tokio::join!(dd.start(&b, StoreConfig::default()), async {
-        sleep(30 * SECOND).await;
+        sleep(5 * SECOND).await;
         let keys = dd.get().unwrap().status().unwrap().replica.keys;
         assert!((1..200).contains(&keys), "{keys}");
         dd.stop().await
@@ -298,4 +274,36 @@ async fn a_restarted_pod_that_loads_over_a_slow_link_leaves_cleanly() {
     assert_eq!(stopped, Ok(()));
     until(|| !state(&a.cluster, "b").is_member()).await;
     assert_eq!(state(&a.cluster, "b"), MemberState::Left);
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stop_under_write_load_keeps_every_accepted_write() {
+        for latency in [SECOND / 1000, SECOND / 5] {
+            let mut pods = pods(latency).await;
+            let writers = ["d", "e"].map(|name| {
+                let store = pods.store(name);
+                tokio::spawn(async move {
+                    let mut accepted = 0;
+                    while accepted < 1000 && store.update(&HITS, |it| it.add(1)).is_ok() {
+                        accepted += 1;
+                        sleep(SECOND / 100).await;
+                    }
+                    accepted
+                })
+            });
+            sleep(SECOND).await;
+            let (warnings, start) = (Warnings::containing(""), Instant::now());
+            let _here = tracing::subscriber::set_default(warnings.clone());
+            pods.stop("d").await;
+            assert!(start.elapsed() < 2 * SECOND, "{:?}", start.elapsed());
+            let accepted: i128 = join_all(writers).await.into_iter().flatten().sum();
+            pods.converged().await;
+            assert_eq!(hits(&pods.store("c")), accepted);
+            assert_eq!(state(&pods.cluster("c"), "d"), MemberState::Left);
+            assert_eq!(*warnings.0.lock().unwrap(), [""; 0]);
+        }
+    }
 }

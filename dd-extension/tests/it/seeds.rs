@@ -23,7 +23,7 @@ async fn a_single_node_only_admits_a_node_once_its_seeds_lead_there() {
 
     let b = || attach(&hub, "b").nodes(1).seed("a@host");
     let error = soon(Cluster::join(b())).await.unwrap_err().to_string();
-    assert!(error.contains("its seeds"), "{error}");
+    assert!(error.contains("Cluster::set_seeds"), "{error}");
     let mut waiting = Box::pin(Cluster::join_or_bootstrap(b()));
     assert!(timeout(MINUTE, &mut waiting).await.is_err());
     assert_eq!(state(&a, "b"), None);
@@ -54,23 +54,27 @@ async fn unusable_seeds_are_refused() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_node_without_a_disk_reports_that_its_seeds_omit_it() {
-    let (hub, members) = start_with(HubFaults::default()).await;
-    let d = soon(Cluster::join_or_bootstrap(over(&hub, "d", "host"))).await;
-    let d = Node::start(d.unwrap(), StoreConfig::default()).await;
-    let problems = |node: &Node| problems_of(&node.store, "not_in_seeds").len();
-    // DNS may take this long to list a new pod.
-    sleep(MINUTE / 2).await;
-    assert_eq!(problems(&d), 0);
-    sleep(MINUTE).await;
-    assert_eq!((problems(&d), problems(&members[0])), (1, 0));
+mod slow {
+    use super::*;
 
-    let seeds = ["a", "b", "c", "d"].map(|name| format!("{name}@host"));
-    d.cluster.set_seeds(seeds).unwrap();
-    until(|| problems(&d) == 0).await;
-    // A node that has a seed of its own stays a member.
-    d.dd.stop().await.unwrap();
-    sleep(MINUTE / 6).await;
-    assert!(state(&members[0], "d").unwrap().is_member());
+    #[tokio::test(start_paused = true)]
+    async fn a_node_without_a_disk_reports_that_its_seeds_omit_it() {
+        let (hub, members) = start_with(HubFaults::default()).await;
+        let d = soon(Cluster::join_or_bootstrap(over(&hub, "d", "host"))).await;
+        let d = Node::start(d.unwrap(), StoreConfig::default()).await;
+        let problems = |node: &Node| problems_of(&node.store, "not_in_seeds").len();
+        // DNS may take this long to list a new pod.
+        sleep(MINUTE / 2).await;
+        assert_eq!(problems(&d), 0);
+        sleep(MINUTE).await;
+        assert_eq!((problems(&d), problems(&members[0])), (1, 0));
+
+        let seeds = ["a", "b", "c", "d"].map(|name| format!("{name}@host"));
+        d.cluster.set_seeds(seeds).unwrap();
+        until(|| problems(&d) == 0).await;
+        // A node that has a seed of its own stays a member.
+        d.dd.stop().await.unwrap();
+        sleep(MINUTE / 6).await;
+        assert!(state(&members[0], "d").unwrap().is_member());
+    }
 }

@@ -99,7 +99,7 @@ async fn a_long_load_also_succeeds_after_a_delete_was_collected() {
     let (hub, a) = slow_source().await;
     a.store.update(&HITS, |it| it.add(1)).unwrap();
     a.store.delete(&HITS).unwrap();
-    until(|| a.store.status().unwrap().replica.records == VALUE_COUNT).await;
+    until(|| a.store.status().unwrap().replica.records == 0).await;
     let b = Node::start(join_a(&hub, "b").await, StoreConfig::default());
     assert_eq!(loaded(&soon(b).await.store), VALUE_COUNT);
 }
@@ -188,32 +188,6 @@ async fn a_start_that_is_cancelled_at_any_step_leaves_no_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_until_that_is_dropped_at_any_step_leaves_no_member() {
-    let (hub, members) = distant_members().await;
-    for polls in 1.. {
-        let (cluster, dd) = (over(&hub, "d", "host"), DistributedData::new());
-        // It returns to the executor regularly, and so can be dropped during the whole load.
-        let service = async |_, store: Store, _| {
-            while !store.is_ready() {
-                sleep(SECOND / 10).await;
-            }
-            Ok::<_, Error>(())
-        };
-        let run = dd.run_until(pending(), cluster, StoreConfig::default(), service);
-        let is_cancelled = cancel_after(polls, run).await;
-        assert!(!dd.is_started());
-        sleep(5 * SECOND).await;
-        for member in &members {
-            assert_eq!(counted(&member.cluster), 3, "after {polls} polls");
-        }
-        if !is_cancelled {
-            assert!(polls > 2);
-            break;
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_loading_node_stops_at_once() {
     let warnings = Warnings::containing("stop timeout");
     let _here = tracing::subscriber::set_default(warnings.clone());
@@ -268,4 +242,34 @@ async fn all_stores_restart_in_their_processes_and_bootstrap_again() {
     soon(futures::future::join_all(nodes.iter().map(restart))).await;
     let store = nodes[0].dd.get().unwrap();
     until(|| store.read(&HITS, |it| it.value()) == Ok(3)).await;
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn run_until_that_is_dropped_at_any_step_leaves_no_member() {
+        let (hub, members) = distant_members().await;
+        for polls in 1.. {
+            let (cluster, dd) = (over(&hub, "d", "host"), DistributedData::new());
+            // It returns to the executor regularly, and so can be dropped during the whole load.
+            let service = async |_, store: Store, _| {
+                while !store.is_ready() {
+                    sleep(SECOND / 10).await;
+                }
+                Ok::<_, Error>(())
+            };
+            let run = dd.run_until(pending(), cluster, StoreConfig::default(), service);
+            let is_cancelled = cancel_after(polls, run).await;
+            assert!(!dd.is_started());
+            sleep(5 * SECOND).await;
+            for member in &members {
+                assert_eq!(counted(&member.cluster), 3, "after {polls} polls");
+            }
+            if !is_cancelled {
+                assert!(polls > 2);
+                break;
+            }
+        }
+    }
 }

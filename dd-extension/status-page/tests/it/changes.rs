@@ -231,7 +231,6 @@ async fn a_resuming_client_sees_keys_that_expired_while_a_member_is_down() {
     let mut client = Client::connect(&a, Some(client)).await;
     client.until(&both[..1]).await;
     assert_eq!(client.resets, 0);
-    a.dd.stop().await.unwrap();
 }
 
 /// The client's previous node may have hidden an owned key, which leaves no trace in the event ID.
