@@ -65,9 +65,6 @@ impl Completeness {
     /// Returns true if a node that is missing from the member list may be presumed dead.
     /// `tombstones` is the number of those that can't be collected until then.
     pub(crate) fn allows_sealing(&self, core: &Core, now: Time, tombstones: usize) -> bool {
-        if !core.startup.has_joined() && holds!("unjoined-node-does-not-seal") {
-            return false;
-        }
         self.incomplete_for(core, now)
             .is_none_or(|waited| waited >= core.config.timing.away)
             || tombstones > MAX_AWAITING_SEAL && holds!("tombstones-end-wait-for-members")

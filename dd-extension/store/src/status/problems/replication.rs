@@ -87,11 +87,15 @@ impl Diagnosis<'_> {
                 listed(&status.replica.lost_with_data)
             );
             let remedy = match status.stage.is_candidate() {
-                true => "Start one of them, or fix the network. Otherwise this node soon searches \
-                    for its cluster again",
-                false => "Start one of them, or fix the network. If they are gone for good, give \
+                true => {
+                    "Start one of them, or fix the network. Otherwise this node soon searches \
+                    for its cluster again"
+                }
+                false => {
+                    "Start one of them, or fix the network. If they are gone for good, give \
                     up their data: remove them with `dd-node remove` (`Cluster::remove` in Rust), \
-                    or restart this node without them in its static member list",
+                    or restart this node without them in its static member list"
+                }
             };
             self.report(ProblemKind::CatchingUp, text, remedy);
         } else if !status.replica.caught_up {
