@@ -213,6 +213,21 @@ fn a_member_that_reconnects_is_not_removed_before_its_probes_arrive() {
 }
 
 #[test]
+fn a_member_that_answers_no_probe_is_not_removed_while_it_is_connected() {
+    let mut members = Members::new(4, SwimTiming::default(), 1);
+    members.of_nodes = Some(3);
+    (0..4).for_each(|at| members.start(at, false));
+    (0..4).for_each(|a| (0..a).for_each(|b| members.connect(a, b)));
+    members.pass(5 * SECOND);
+    members.silent.extend((0..3).map(|other| (3, other)));
+    members.pass(120 * SECOND);
+    assert_eq!(members.state(0, 3), Some(MemberState::Down));
+    members.kill(3);
+    members.pass(5 * SECOND);
+    assert_eq!(members.state(0, 3), Some(MemberState::Removed));
+}
+
+#[test]
 fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
     let members = minority_with_new_nodes();
     for lost in [0, 1] {

@@ -130,6 +130,7 @@ fn source_keeps_overwrites_for_a_read_replica() {
 #[test]
 fn floor_of_another_member_causes_no_reconciliation() {
     let mut net = with_stalled_reader();
+    reconnect_without_logs(&mut net, &["a", "b"]);
     net.delete("b", "key");
     net.run_millis(1_000);
     // This push brings the floor of b, which is above what the read replica has.

@@ -1,8 +1,9 @@
 //! Runs [processes](Process) in virtual time, on a network that delivers frames at once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use crdt_core::LwwRegister;
 use dd_gossip::{
     Consistency, FrameError, Membership, NodeId, NodeState, SeedCheck, Swim, SwimTiming,
@@ -42,6 +43,7 @@ pub(super) struct Cluster {
     cut: BTreeSet<Link>,
     /// The links that only carry membership messages.
     stalled: BTreeSet<Link>,
+    in_flight: VecDeque<(Link, Bytes)>,
     starts: u64,
     ticks: u64,
 }
@@ -67,6 +69,7 @@ impl Cluster {
             connected: BTreeSet::new(),
             cut: BTreeSet::new(),
             stalled: BTreeSet::new(),
+            in_flight: VecDeque::new(),
             starts: 0,
             ticks: 0,
         }
@@ -242,17 +245,22 @@ impl Cluster {
             if has_changed && let Some(process) = self.processes.get_mut(own) {
                 process.set_connected(peer, is_connected);
             }
+            self.in_flight
+                .retain(|(link, _)| self.connected.contains(link));
         }
     }
 
     /// Delivers a frame, and returns false if there is none.
     fn deliver_one(&mut self) -> bool {
-        let next = self.processes.iter_mut().find_map(|(from, process)| {
-            let takes_data = |to: &NodeId| !self.stalled.contains(&(from.clone(), to.clone()));
-            let (to, frame) = process.poll_frame(takes_data)?;
-            Some(((from.clone(), to), frame))
-        });
-        let Some((link, frame)) = next else {
+        if self.in_flight.is_empty() {
+            for (from, process) in &mut self.processes {
+                let takes_data = |to: &NodeId| !self.stalled.contains(&(from.clone(), to.clone()));
+                while let Some((to, frame)) = process.poll_frame(takes_data) {
+                    self.in_flight.push_back(((from.clone(), to), frame));
+                }
+            }
+        }
+        let Some((link, frame)) = self.in_flight.pop_front() else {
             return false;
         };
         if self.connected.contains(&link)

@@ -222,14 +222,24 @@ fn a_gateway_asks_its_source_as_soon_as_another_sync_has_ended() {
 
 #[test]
 fn votes_are_earned_as_soon_as_the_last_links_between_regions_work() {
+    // Empty nodes would not catch up before all members have answered.
     let mut net = Net::of(&ALL);
+    insert(&mut net, "a", "old", "data");
+    let state = net["a"].state();
+    for name in ALL {
+        net.put(Replica::restore(
+            restarted(name, 2, &ALL),
+            state.clone(),
+            net.now,
+        ));
+    }
     set_members(&mut net, &ALL);
     let late = [("a", "x"), ("b", "y"), ("c", "z")];
     let mut links = pairs(&ALL, &ALL);
     links.retain(|link| link.0 < link.1 && !late.contains(link));
     heal(&mut net, &links);
     net.run_millis(11_000);
-    assert!(net.replicas().all(|it| !it.is_caught_up() && !it.votes()));
+    assert!(net.replicas().all(|it| it.is_caught_up() && !it.votes()));
     heal(&mut net, &late);
     net.run_millis(5);
     assert!(net.replicas().all(Replica::votes));

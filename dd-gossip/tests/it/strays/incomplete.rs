@@ -87,6 +87,7 @@ fn a_newcomer_that_only_met_a_leaving_node_merges_later() {
     world.start("d", "d", Phase::Searching, None);
     world.net.connect("c", "d");
     world.net.run(MINUTE / 6);
+    assert_eq!(world.holders("of c"), "abc");
     world.net.take("c");
     world.net.run(3 * MINUTE);
 

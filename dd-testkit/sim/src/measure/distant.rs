@@ -378,10 +378,12 @@ impl WanNetwork {
             }
         }
         let node = &mut self.nodes[at];
-        let timer = node.membership.poll_timeout();
-        let due = timer.map_or(node.replica.poll_timeout(), |timer| {
-            timer.min(node.replica.poll_timeout())
-        });
+        // The next candidate's turn depends on a report.
+        let report_at = node.replica.has_successor().then_some(node.report_at);
+        let timers = [node.membership.poll_timeout(), report_at]
+            .into_iter()
+            .flatten();
+        let due = timers.fold(node.replica.poll_timeout(), Time::min);
         // Set the timer strictly in the future, because a replica does not send a frame that is due
         // until time has advanced.
         let due = due.max(now + Duration::from_micros(10));

@@ -22,8 +22,8 @@ const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(15);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3 * 60 * 60);
 /// Keys with a longer remaining TTL are deleted by a client at the end, to avoid waiting for them.
 const LONG_TTL: Duration = Duration::from_secs(5 * 60);
-/// Minimum uptime of a node that replaces another.
-const MIN_REPLACEMENT_UPTIME: Duration = Duration::from_secs(30);
+/// Minimum uptime of the voters that remove a member.
+const MIN_VOTER_UPTIME: Duration = Duration::from_secs(30);
 /// Time within which all nodes notice that a process has exited.
 const FAILURE_DETECTION_TIME: Duration = Duration::from_secs(20);
 /// Shape name of a key's expiry record.
@@ -245,8 +245,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks that a member is only removed automatically once it has been replaced: the expected
-    /// number of other nodes must have been running for a while.
+    /// Checks that a member is only removed automatically if it is not needed: the minimum number of
+    /// other nodes must be running, and enough of them for a while to outnumber it.
     pub(super) fn check_removals(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
         let now = self.now;
         let removed = members.iter().filter(|m| m.state == MemberState::Removed);
@@ -265,17 +265,19 @@ impl World {
             let (by, whom) = (&self.machines[at].name, &member.node);
             self.log_line(format!("{by} has removed {whom}"));
             let others = self.machines.iter().filter(|other| other.name != *whom);
-            let steady = others.filter(|other| {
+            let starts = Vec::from_iter(others.filter_map(|other| {
                 let store = other.process.as_ref().and_then(|p| p.store.as_ref());
                 let ran = other
                     .ran
                     .filter(|(_, end)| now.since(*end) < FAILURE_DETECTION_TIME);
-                let began = store
+                store
                     .map(|store| store.began)
-                    .or(ran.map(|(began, _)| began));
-                began.is_some_and(|began| now.since(began) >= MIN_REPLACEMENT_UPTIME)
-            });
-            if steady.count() < self.setting.nodes.unwrap_or(usize::MAX) {
+                    .or(ran.map(|(began, _)| began))
+            }));
+            let steady = starts
+                .iter()
+                .filter(|began| now.since(**began) >= MIN_VOTER_UPTIME);
+            if starts.len() < self.setting.nodes.unwrap_or(usize::MAX) || steady.count() < 2 {
                 return Err(format!("{whom} was removed without having been replaced"));
             }
         }

@@ -286,6 +286,13 @@ pub const HISTORIES: &[History] = &[
         goes_wrong: false,
     },
     History {
+        name: "a removed node returns too late, is reset before it has rejoined, and loses its \
+               owned keys",
+        nodes: None,
+        steps: &[Cut(C), Remove(B, C), Pass(380)],
+        goes_wrong: false,
+    },
+    History {
         name: "a partitioned and removed node extends a session, and returns in time",
         nodes: None,
         steps: &[
