@@ -37,18 +37,16 @@ fn it_runs() -> Result<(), Box<dyn Error>> {
 }
 
 async fn run() -> Result<(), Box<dyn Error>> {
-    // The first node bootstraps the cluster. The others need one seed address to discover the rest.
+    // The first node bootstraps the cluster. The others need one member's address to discover the
+    // rest. A new node becomes a member in `start`, which loads the data.
     let first = join("a", None).await?;
-    let second = join("b", Some(&first)).await?;
-    let third = join("c", Some(&second)).await?;
     let a = A.start(&first, StoreConfig::local()).await?;
+    let second = join("b", Some(&first)).await?;
     let b = B.start(&second, StoreConfig::local()).await?;
+    let third = join("c", Some(&second)).await?;
     let c = C.start(&third, StoreConfig::local()).await?;
     // `get` returns the running store, as would a second call to `start`.
     assert_eq!(A.get()?.replica_id(), a.replica_id());
-    // Reads and writes work without this. It only waits until the node has caught up with a peer.
-    b.ready().await?;
-    c.ready().await?;
     println!("nodes a, b and c have started and caught up");
 
     // An update applies locally and immediately, regardless of the network. It returns the
