@@ -27,7 +27,7 @@ pub(super) async fn wait_until_loaded(
     let suspicion = cluster.state().suspicion_timeout.unwrap_or_default();
     // It also waits two retry intervals for members that are silent.
     let admission = suspicion * ADMISSION_FACTOR + config.timing.retry * 2;
-    let (mut received, mut progress_at) = (0, Instant::now());
+    let (mut received, mut most_nodes, mut progress_at) = (0, 0, Instant::now());
     while timeout(CHECK_INTERVAL, store.ready()).await.is_err() {
         let progress = |it: &Replica| {
             let awaits_admission = it.has_cluster_data() && it.connected_members() > 0;
@@ -35,14 +35,16 @@ pub(super) async fn wait_until_loaded(
             let frames = &it.counts().received;
             (
                 frames.exchange.bytes + frames.comparison.bytes,
+                it.nodes(),
                 awaits_admission,
             )
         };
-        let (now_received, awaits_admission) = store.inner.replica.read(progress).await;
+        let (now_received, nodes, awaits_admission) = store.inner.replica.read(progress).await;
         let state = store.readiness();
-        // Eviction has its own limit.
-        if now_received != received || state == Readiness::Evicting {
+        // While other nodes join, its own turn will come. Eviction has its own limit.
+        if now_received != received || nodes > most_nodes || state == Readiness::Evicting {
             (received, progress_at) = (now_received, Instant::now());
+            most_nodes = most_nodes.max(nodes);
         }
         let waited = match awaits_admission {
             true => cluster.join_timeout().saturating_add(admission),

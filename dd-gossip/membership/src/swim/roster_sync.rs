@@ -237,6 +237,10 @@ impl Swim {
         for _ in 0..fanout.min(random.len()) {
             chosen.push(random.swap_remove(self.sync.rng.below(random.len())));
         }
+        // The next candidate needs the current list for its vote, and nobody compares rosters with it.
+        if !self.candidates.is_empty() && self.gives_turns() {
+            chosen.extend(self.candidates.keys().filter(others));
+        }
         for peer in chosen {
             let unsent = self.sync.unsent_entries.entry(peer.clone()).or_default();
             unsent.insert(node.clone());

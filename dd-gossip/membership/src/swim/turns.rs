@@ -64,13 +64,18 @@ impl Swim {
         side.is_majority() && self.live_members().all(has_vote)
     }
 
+    /// Returns whether this is the first running member by name.
+    pub(super) fn gives_turns(&self) -> bool {
+        !self.stage.is_candidate() && self.live_members().min() == Some(&self.local)
+    }
+
     /// Gives the next candidate its turn, if that is up to this node and the cluster is ready.
     pub(super) fn give_turn_if_due(&mut self) {
         let Some(next) = self.turns.queue.first().filter(|_| !self.turns.is_given) else {
             return;
         };
-        let is_first = !self.stage.is_candidate() && self.live_members().min() == Some(&self.local);
-        if is_first && self.is_ready_for_next_member() && holds!("candidates-take-turns") {
+        if self.gives_turns() && self.is_ready_for_next_member() && holds!("candidates-take-turns")
+        {
             let (next, mut w) = (next.clone(), Writer::new());
             w.byte(TURN);
             self.send(&next, w);
