@@ -67,7 +67,7 @@ async fn write_until_stopped(store: Store) {
     }
 }
 
-/// Stops a cluster of `size` nodes in turn, in the reverse order and together, idle and under writes.
+/// Stops `size` nodes in turn, in the reverse order and together, both idle and under writes.
 async fn assert_stops_cleanly(setup: Setup, size: usize, has_disks: bool) {
     for (at_once, is_reversed) in [(1, false), (1, true), (size, false)] {
         for has_writers in [false, true] {
