@@ -112,7 +112,7 @@ pub(crate) async fn run_node(args: Args, options: OptionsFile) -> Result<(), Fai
         tokio::spawn(Running::watch_surroundings(Arc::downgrade(node)));
         let served = tokio::select! {
             biased;
-            // Some commands wait for other nodes, possibly forever, so a signal must interrupt them.
+            // Some commands wait for other nodes, possibly forever, so a signal interrupts them.
             () = stopping => Ok(()),
             served = session.run(node) => served,
             () = node.exit_requested() => Ok(()),

@@ -58,9 +58,9 @@ impl OptionsFile {
         }
     }
 
-    /// Reads the file as the next start would, gives `cluster` its seeds, and raises the memory limit
-    /// of `store` if it has a higher one. Applies nothing if the file has an error, or the new limit
-    /// is above the available memory.
+    /// Reads the file as the next start would, gives `cluster` its seeds, and raises the memory
+    /// limit of `store` if it has a higher one. Applies nothing if the file has an error, or the
+    /// new limit is above the available memory.
     pub(crate) async fn reload(
         &self,
         cluster: &Cluster,
@@ -109,8 +109,8 @@ impl OptionsFile {
     }
 }
 
-/// Returns true if `cluster` now has the seeds in `args`. A change between seeds and a static member
-/// list needs a restart.
+/// Returns true if `cluster` now has the seeds in `args`. A change between seeds and a static
+/// member list needs a restart.
 fn set_seeds(args: &Args, cluster: &Cluster) -> Result<bool, JoinError> {
     if !args.peers.is_empty() {
         return Ok(false);

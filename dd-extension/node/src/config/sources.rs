@@ -118,8 +118,8 @@ pub(crate) fn matches(
     })
 }
 
-/// Lets `in-memory` in the `environment` or the `file` override the variable for the data directory,
-/// which the container image always sets.
+/// Lets `in-memory` in the `environment` or the `file` override the variable for the data
+/// directory, which the container image always sets.
 fn override_data_variable(environment: &mut OptionSource, file: Option<&OptionSource>) {
     let in_file = file.and_then(|file| file.values.get(IN_MEMORY));
     let in_memory = environment.values.get(IN_MEMORY).or(in_file);

@@ -4,12 +4,14 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
+use dd_extension::{Cluster, ClusterConfig, Identity};
 use dd_testkit::free_address;
 use dd_testkit::process::Process;
+use dd_testkit::redis::Client;
 
 use crate::commands::{ask, text};
-use crate::first;
 use crate::program::{ALONE, Program, command, dev, run, wait_until};
+use crate::{first, get, page_address};
 
 /// Returns all that `dd-node status` prints about the node with the directory `data`.
 fn status(data: &Path) -> String {
@@ -112,6 +114,41 @@ fn the_commands_of_a_new_node_wait_until_it_may_write() {
     assert_eq!(a.ask("get hits"), "ok pn_counter 3");
 }
 
+#[tokio::test]
+async fn a_loading_node_answers_probes_and_can_be_stopped() {
+    // A member without a store passes on its member list, but never sends any data.
+    let identity = Identity::dev(&"dev".parse().unwrap(), &"a".parse().unwrap(), "secret");
+    let config = ClusterConfig::new("127.0.0.1:0".parse().unwrap()).identity(identity.unwrap());
+    let member = Cluster::bootstrap(config).await.unwrap();
+    let seed = member.local_addr().unwrap().to_string();
+    let try_nodes = move || {
+        for (name, is_signalled) in [("b", false), ("c", true)] {
+            let data = tempfile::tempdir().unwrap();
+            let ports = ["--status=127.0.0.1:0", "--redis=127.0.0.1:0"];
+            let mut node = command(&dev(name, &[&["--seed", &seed], &ports[..]].concat()));
+            let mut node = Program::spawn(node.arg("--data").arg(data.path()));
+            let page = page_address(&mut node);
+            let mut client = Client::connect(node.line().strip_prefix("redis ").unwrap()).unwrap();
+            assert!(node.ask("status").starts_with("ok node="));
+            assert!(get(&page, "/healthz").starts_with("HTTP/1.1 200 "));
+            assert!(get(&page, "/readyz").starts_with("HTTP/1.1 503 "));
+            assert!(client.ask("SET k v").unwrap().starts_with("-LOADING"));
+            if is_signalled {
+                node.send("add hits 1");
+                assert!(text(data.path(), &["members"]).starts_with("a  up"));
+                node.signal("TERM");
+            } else {
+                assert_eq!(node.ask("quit"), "ok bye");
+            }
+            assert!(node.end().success());
+            assert!(node.process.line().is_err(), "the write has not waited");
+            assert!(!data.path().join("dd-node.sock").exists());
+        }
+    };
+    tokio::task::spawn_blocking(try_nodes).await.unwrap();
+    assert_eq!(member.members().len(), 1);
+}
+
 mod slow {
     use super::*;
 
@@ -166,6 +203,7 @@ mod slow {
                 other.line().unwrap() == format!("ok pn_counter {writes}")
             });
         }
+        assert!(!status(&at("a")).contains(why));
         assert!(text(&at("a"), &["renew"]).contains("applied options: none\n"));
     }
 
