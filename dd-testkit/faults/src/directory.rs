@@ -120,3 +120,10 @@ fn write_files(directory: &Path, files: &Files) -> io::Result<()> {
         .iter()
         .try_for_each(|(name, bytes)| fs::write(directory.join(name), bytes))
 }
+
+/// Creates a directory for the member list, which is a real file. On tmpfs its fsync is free.
+pub(crate) fn temporary_directory() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .expect("failed to create a temporary directory")
+}

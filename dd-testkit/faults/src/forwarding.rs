@@ -86,16 +86,26 @@ impl Authenticator for Names {
     }
 }
 
+/// The nodes between which connections are forwarded.
+pub(crate) trait PrimaryPorts: 'static {
+    /// Waits until a segment that is sent now has arrived at `to`.
+    async fn transmit(&self, from: &NodeId, to: &NodeId);
+
+    /// Connects to the primary port of `node`, if that is listening.
+    fn accept(&self, node: &NodeId) -> Option<DuplexStream>;
+
+    /// Records that `node` has reset the connection of a client.
+    fn record_reset(&self, node: &NodeId);
+}
+
 /// Returns the function with which a process of `node` connects to other nodes.
-pub(crate) fn dialer(world: &Rc<World>, node: usize) -> Dial {
+pub(crate) fn dialer(ports: Rc<impl PrimaryPorts>, node: NodeId) -> Dial {
     let (requests, mut incoming) = mpsc::unbounded_channel::<(String, _)>();
-    let world = Rc::clone(world);
     spawn_local(async move {
         while let Some((address, reply)) = incoming.recv().await {
-            let mut names = world.machines.iter().map(|machine| machine.name.as_str());
-            let to = names.position(|name| name == address);
-            let to = to.expect("a member's address is its name");
-            spawn_local(connect(Rc::clone(&world), node, to, reply));
+            let to = address.parse().expect("a member's address is its name");
+            let (ports, from) = (Rc::clone(&ports), node.clone());
+            spawn_local(async move { connect(&*ports, &from, &to, reply).await });
         }
     });
     Box::new(move |address, _| {
@@ -109,24 +119,21 @@ pub(crate) fn dialer(world: &Rc<World>, node: usize) -> Dial {
 
 /// Connects `from` to the primary port of `to`, and carries the bytes until the connection ends.
 async fn connect(
-    world: Rc<World>,
-    from: usize,
-    to: usize,
+    ports: &impl PrimaryPorts,
+    from: &NodeId,
+    to: &NodeId,
     mut reply: oneshot::Sender<Box<dyn Upstream>>,
 ) {
     let handshake = async {
-        world.transmit(from, to).await;
-        world.transmit(to, from).await;
+        ports.transmit(from, to).await;
+        ports.transmit(to, from).await;
     };
     tokio::select! {
         biased;
         () = reply.closed() => return,
         () = handshake => {}
     }
-    let Some(far) = world
-        .process(to)
-        .and_then(|it| it.connect_to_primary_port())
-    else {
+    let Some(far) = ports.accept(to) else {
         return;
     };
     let (stream, near) = duplex(WINDOW);
@@ -144,34 +151,34 @@ async fn connect(
     let (mut far_in, mut far_out) = split(far);
     let commands = async {
         // The replies may still be read after the primary has closed its end.
-        drop(carry(&world, (from, &mut near_in), (to, &mut far_out)).await);
+        drop(carry(ports, (from, &mut near_in), (to, &mut far_out)).await);
         pending().await
     };
     tokio::select! {
         biased;
-        Ok(()) = carry(&world, (to, &mut far_in), (from, &mut near_out)) => {}
+        Ok(()) = carry(ports, (to, &mut far_in), (from, &mut near_out)) => {}
         () = commands => {}
         _ = reset => {
             // The reset of a link drops no reply, so it must not excuse a lost job.
             if !is_link.load(Ordering::Relaxed) {
-                world.machines[from].reset_connection_at.set(Some(world.now()));
+                ports.record_reset(from);
             }
             // The primary keeps the connection until the reset reaches it.
-            world.transmit(from, to).await;
+            ports.transmit(from, to).await;
         }
     }
 }
 
 /// Copies one direction of a connection, including its end.
 async fn carry(
-    world: &World,
-    (from, sender): (usize, &mut (impl AsyncRead + Unpin)),
-    (to, receiver): (usize, &mut (impl AsyncWrite + Unpin)),
+    ports: &impl PrimaryPorts,
+    (from, sender): (&NodeId, &mut (impl AsyncRead + Unpin)),
+    (to, receiver): (&NodeId, &mut (impl AsyncWrite + Unpin)),
 ) -> io::Result<()> {
     let mut buffer = vec![0; WINDOW];
     loop {
         let length = sender.read(&mut buffer).await?;
-        world.transmit(from, to).await;
+        ports.transmit(from, to).await;
         match length {
             0 => return receiver.shutdown().await,
             _ => receiver.write_all(&buffer[..length]).await?,
@@ -179,9 +186,20 @@ async fn carry(
     }
 }
 
-impl World {
-    async fn transmit(&self, from: usize, to: usize) {
-        self.network.transmit(self.name(from), self.name(to)).await;
+impl PrimaryPorts for World {
+    async fn transmit(&self, from: &NodeId, to: &NodeId) {
+        self.network.transmit(from, to).await;
+    }
+
+    fn accept(&self, node: &NodeId) -> Option<DuplexStream> {
+        let machine = self.machines.iter().find(|it| it.name == *node)?;
+        machine.process.borrow().as_ref()?.connect_to_primary_port()
+    }
+
+    fn record_reset(&self, node: &NodeId) {
+        if let Some(machine) = self.machines.iter().find(|it| it.name == *node) {
+            machine.reset_connection_at.set(Some(self.now()));
+        }
     }
 }
 

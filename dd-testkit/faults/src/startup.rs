@@ -12,6 +12,8 @@ const RESTART_TIME: Duration = Duration::from_secs(2);
 /// Number of retry intervals for which a node first waits for a silent member. It does that if it is
 /// empty, or has lost contact with the member after the start.
 const MEMBER_WAIT_RETRIES: u32 = 2;
+/// How long a member is down before the others remove it, if new nodes have replaced it.
+const REMOVAL_DELAY: Duration = Duration::from_secs(60);
 
 const TOO_LATE: &str = "a node next to a majority is still starting";
 const TOO_EARLY: &str = "a ready node lacks data from before the last convergence";
@@ -35,8 +37,9 @@ impl World {
             self.stayed_apart(node, other, process.started_at)
                 || self.serves(other, node, process.started_at)
         };
-        let is_restart =
-            self.machines[node].has_data.get() && (0..self.machines.len()).all(is_steady);
+        let is_restart = self.machines[node].has_data.get()
+            && !self.may_have_departed(node, &process)
+            && (0..self.machines.len()).all(is_steady);
         let limit = match is_restart {
             true => RESTART_TIME,
             false => {
@@ -48,7 +51,7 @@ impl World {
         if is_ready || age >= limit {
             let since = self.now() - limit.min(age);
             let trouble = process.trouble.get().since(since);
-            let excuse = trouble.or_else(|| self.reason_to_load(node, limit, since));
+            let excuse = trouble.or_else(|| self.reason_to_load(node, &process, limit, since));
             self.expect_unless(excuse, is_ready, TOO_LATE, (node, age));
         }
     }
@@ -65,10 +68,32 @@ impl World {
         IDLE_TIMEOUT * u32::from(self.settings.has_quic && has_deaf_member())
     }
 
-    /// Returns why `node` need not have caught up within `time` from `since`.
-    fn reason_to_load(&self, node: usize, time: Duration, since: Duration) -> Option<Excuse> {
-        if !self.is_majority(node, |other| self.serves(other, node, since)) {
+    /// Returns `true` if the members may not have listed `node` when its `process` started.
+    fn may_have_departed(&self, node: usize, process: &Process) -> bool {
+        let machine = &self.machines[node];
+        let has_spares = self.running_nodes().iter().any(|it| *it >= self.size);
+        let absence = process.started_at - self.convergence_before(process.started_at);
+        machine.has_departed.get() || has_spares && absence >= REMOVAL_DELAY
+    }
+
+    /// Returns why the `process` of `node` need not have caught up within `time` from `since`.
+    fn reason_to_load(
+        &self,
+        node: usize,
+        process: &Process,
+        time: Duration,
+        since: Duration,
+    ) -> Option<Excuse> {
+        let serves = |other: &usize| self.serves(*other, node, since);
+        // A node that has departed waits for a majority of the others.
+        let others = (0..self.size).filter(|it| *it != node).filter(serves);
+        let lacks_voters = self.may_have_departed(node, process) && 2 * others.count() < self.size;
+        if lacks_voters || !self.is_majority(node, |other| serves(&other)) {
             return Some("the node is cut off from the majority");
+        }
+        let has_source = |it: usize| self.machines[it].has_data.get() && serves(&it);
+        if !(0..self.machines.len()).any(has_source) && !(0..self.size).all(|it| serves(&it)) {
+            return Some("only a node that is out of reach may have the data");
         }
         // It catches up with every member that it reaches.
         (0..self.machines.len())

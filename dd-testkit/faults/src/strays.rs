@@ -36,6 +36,8 @@ pub enum Launch {
     Member,
     /// Like `Member`, with `--join-only`.
     JoinOnly,
+    /// Like `Member`, with `--bootstrap-until`.
+    WithMajority,
     /// Without seeds, so that it creates a cluster. For sealing, each second counts as a minute.
     Alone,
     /// Like `Alone`, but the day for which sealing waits for other members also takes a second.

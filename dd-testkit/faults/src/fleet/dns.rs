@@ -1,4 +1,4 @@
-//! A DNS name for all pods, like that of a headless service.
+//! The DNS names of a headless service: one for all pods, and one for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use dd_gossip::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The name, which is the seed of every pod.
+/// The name for all pods.
 pub(super) const SERVICE: &str = "pods";
 
-/// The records of the name. Clones share them.
+/// The records of the service. Clones share them.
 #[derive(Clone, Default)]
 pub(super) struct Dns(Arc<Mutex<Records>>);
 
@@ -32,7 +32,7 @@ impl Dns {
     pub(super) fn remove(&self, pod: &NodeId, delay: Duration) {
         let mut records = self.0.lock();
         for (.., removed) in records.pods.iter_mut().filter(|(it, ..)| it == pod) {
-            *removed = Some(Instant::now() + delay);
+            removed.get_or_insert(Instant::now() + delay);
         }
     }
 
@@ -44,13 +44,19 @@ impl Dns {
         self.0.lock().is_down = is_down;
     }
 
-    /// Returns the pods that an answer lists now, the newest first. None is a failed lookup.
-    pub(super) fn resolve(&self) -> Vec<NodeId> {
+    /// Returns the pods that the answer for `seed` lists, newest first. None is a failed lookup.
+    pub(super) fn resolve(&self, seed: &str) -> Vec<NodeId> {
         let records = self.0.lock();
         let has_passed = |at: &Instant| *at + records.lag <= Instant::now();
         let listed = records.pods.iter().rev().filter(|(_, added, removed)| {
             !records.is_down && has_passed(added) && !removed.as_ref().is_some_and(has_passed)
         });
-        listed.map(|(pod, ..)| pod.clone()).collect()
+        let mut pods = Vec::new();
+        for (pod, ..) in listed {
+            if (seed == SERVICE || seed == pod.as_str()) && !pods.contains(pod) {
+                pods.push(pod.clone());
+            }
+        }
+        pods
     }
 }

@@ -33,7 +33,8 @@ impl Fleet {
         let line = format!("{side:?} are {fault}, with {new_pods_percent} % of new pods");
         self.journal.log(line);
         // The members must not even notice that pods which lack the data are cut off.
-        if side.iter().any(|pod| self.has_loaded(&self.pod(*pod))) {
+        let may_count = |pod: &Pod| self.has_loaded(pod) || self.is_returning(pod);
+        if side.iter().any(|pod| may_count(&self.pod(*pod))) {
             self.begin_network_fault();
         }
         self.cut.replace(Some(Cut {
@@ -46,9 +47,11 @@ impl Fleet {
         }
     }
 
-    /// Puts a `pod` that is about to start on one side of the partition, if there is one.
+    /// Puts a `pod` that is about to start on one side of the partition, if there is one. A
+    /// returning one stays on its side.
     pub(super) fn place(&self, pod: &Pod) {
         if let Some(cut) = &mut *self.cut.borrow_mut()
+            && !self.is_returning(pod)
             && self.rng.borrow_mut().chance(cut.new_pods_percent)
         {
             cut.side.insert(pod.name.clone());

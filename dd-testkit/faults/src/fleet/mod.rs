@@ -1,28 +1,33 @@
-//! A service without volumes whose pods come and go, as under an autoscaler.
+//! A service whose pods come and go, as under an autoscaler.
 //!
-//! Every pod has a new name, finds the others through a simulated DNS name, and runs the same
-//! service. A seed or a script scales the fleet and injects faults. The run then heals the network,
-//! and checks that the cluster recovers without an operator.
+//! The pods belong to a Deployment or a StatefulSet, find each other through simulated DNS, and run
+//! the same service. A seed or a script scales the fleet and injects faults. The run then heals the
+//! network, and checks that the cluster recovers without an operator.
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `pods`, `links`, `dns`, `transport` | the orchestrator, its network and its name service |
+//! | `manifest`, `controller`, `pods`, `volume` | the orchestrator |
+//! | `links`, `dns`, `transport` | its network and its name service |
 //! | `steps` | what a seed does |
-//! | `service` | what each pod runs and checks |
+//! | `service`, `primary` | what each pod runs and checks |
 //! | `risks` | what the faults so far may have broken, from which all excuses derive |
 //! | `recovery` | the final checks |
 
+mod controller;
 mod dns;
 mod links;
+mod manifest;
 mod pods;
+mod primary;
 mod recovery;
 mod risks;
 mod service;
 mod steps;
 mod transport;
+mod volume;
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -38,11 +43,14 @@ use tokio::time::sleep;
 
 use self::dns::Dns;
 use self::links::Cut;
+pub use self::manifest::{Manifest, Seeds};
 pub use self::pods::Load;
 use self::pods::{Phase, Pod};
+use self::primary::Replies;
 use self::risks::Risks;
 use self::service::History;
 use self::transport::Starved;
+use self::volume::Volume;
 use crate::journal::{CLUSTER, Journal};
 use crate::run::in_virtual_time;
 use crate::{Report, judge};
@@ -63,6 +71,9 @@ pub struct FleetState {
     network: SimulatedNetwork,
     dns: Dns,
     starved: Starved,
+    manifest: Cell<Manifest>,
+    /// The volume of each ordinal.
+    volumes: RefCell<BTreeMap<usize, Rc<Volume>>>,
     /// How long a removed member may return.
     removal_grace: Cell<Duration>,
     /// Every process so far. Dropping a killed one would run its destructors.
@@ -73,6 +84,7 @@ pub struct FleetState {
     ballast: RefCell<Context>,
     risks: RefCell<Risks>,
     history: History,
+    replies: Replies,
     /// Signals that the members or their links are changing.
     change: Notify,
     rng: RefCell<Rng>,
@@ -94,8 +106,12 @@ impl Fleet {
     /// # Errors
     ///
     /// Returns the report as an error if a promise was violated, or anything panicked.
-    pub fn run_seed(seed: u64, skipped: &BTreeSet<usize>) -> Result<Report, Report> {
-        Self::run(seed, async |fleet| {
+    pub fn run_seed(
+        seed: u64,
+        manifest: Manifest,
+        skipped: &BTreeSet<usize>,
+    ) -> Result<Report, Report> {
+        Self::run(seed, manifest, async |fleet| {
             fleet.deploy().await;
             fleet.take_steps(skipped).await;
         })
@@ -106,49 +122,61 @@ impl Fleet {
     /// # Errors
     ///
     /// Returns the report as an error if a promise was violated, or anything panicked.
-    pub fn run(seed: u64, script: impl AsyncFnOnce(&Self)) -> Result<Report, Report> {
+    pub fn run(
+        seed: u64,
+        manifest: Manifest,
+        script: impl AsyncFnOnce(&Self),
+    ) -> Result<Report, Report> {
         let script = |fleet| Box::pin(async move { script(&fleet).await }) as Pin<Box<_>>;
-        Self::run_boxed(seed, Box::new(script))
+        Self::run_boxed(seed, manifest, Box::new(script))
     }
 
-    fn run_boxed(seed: u64, script: Script<'_>) -> Result<Report, Report> {
+    fn run_boxed(seed: u64, manifest: Manifest, script: Script<'_>) -> Result<Report, Report> {
+        let started = OnceCell::new();
         let play = async {
-            let fleet = Self::new(seed);
+            let fleet = started.get_or_init(|| Self::new(seed, manifest));
             script(fleet.clone()).await;
             fleet.recover().await;
             let journal = &fleet.journal;
             journal.count("virtual seconds", journal.now().as_secs());
             // The pods refer to the fleet.
             fleet.pods.take();
+            fleet.volumes.take();
             journal.finish()
         };
-        judge(
-            seed,
-            catch_unwind(AssertUnwindSafe(|| in_virtual_time(play))),
-        )
+        let outcome = catch_unwind(AssertUnwindSafe(|| in_virtual_time(play)));
+        // Keep the log if an assertion of the script has failed.
+        let report_so_far = || started.get().map(|fleet| fleet.journal.finish());
+        judge(seed, outcome.or_else(|panic| report_so_far().ok_or(panic)))
     }
 
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, manifest: Manifest) -> Self {
         let mut rng = Rng::new(seed);
         let latency = Duration::from_millis([1, 1, 5, 15][rng.below(4)]);
         let network = SimulatedNetwork::new(Vec::new(), latency, BYTES_PER_SEC, Rng::new(!seed));
         spawn_local(network.clone().maintain_connections());
         let journal = Journal::new(seed);
-        journal.log(format!("latency {latency:?}"));
+        journal.log(format!("{manifest:?}, latency {latency:?}"));
         for checks in [pods::CHECKS, service::CHECKS, recovery::CHECKS] {
             journal.declare(CLUSTER, checks);
+        }
+        if manifest.has_ordinals {
+            journal.declare(CLUSTER, primary::CHECKS);
         }
         let fleet = Self(Rc::new(FleetState {
             journal,
             network,
             dns: Dns::default(),
             starved: Starved::default(),
+            manifest: Cell::new(manifest),
+            volumes: RefCell::default(),
             removal_grace: Cell::new(Duration::from_secs(600)),
             pods: RefCell::default(),
             cut: RefCell::default(),
             ballast: RefCell::default(),
             risks: RefCell::default(),
             history: History::default(),
+            replies: Replies::default(),
             change: Notify::new(),
             rng: RefCell::new(rng),
         }));
@@ -166,6 +194,11 @@ impl Fleet {
         assert!(self.all_serve_within(30).await, "no cluster has formed");
         self.write_ballast(&self.pod(first[0])).await;
         self.wait(5).await;
+    }
+
+    /// Sets the seeds of the pods that start from now on.
+    pub fn set_seeds(&self, seeds: Seeds) {
+        self.manifest.update(|it| Manifest { seeds, ..it });
     }
 
     /// Sets the grace period of the pods that start from now on.
@@ -205,6 +238,7 @@ impl Fleet {
         loop {
             self.update_risks();
             self.check_leader();
+            self.check_primary();
             for pod in self.pods_where(|pod| pod.load_rate.load(Ordering::Relaxed) > 0) {
                 match pod.phase.get() == Phase::Running && !self.has_loaded(&pod) {
                     true => self.check_loading(&pod),

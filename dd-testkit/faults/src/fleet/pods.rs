@@ -1,6 +1,6 @@
 //! Starts, stops and kills pods, as an orchestrator does.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -9,7 +9,8 @@ use std::time::Duration;
 use dd_gossip::{NodeId, SwimTiming};
 use dd_store::types::{Context, ReplicaId};
 use dd_store::{
-    Cluster, DistributedData, Readiness, SimulatedNode, Store, StoreConfig, start_loading,
+    Cluster, DistributedData, Durability, Readiness, SimulatedNode, Store, StoreConfig,
+    start_loading,
 };
 use dd_test_host::SimHost;
 use dd_testkit::FaultyDisk;
@@ -17,11 +18,13 @@ use tokio::sync::Notify;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use super::dns::SERVICE;
+use super::primary::Port;
 use super::transport::PodTransport;
-use super::{Fleet, NODES};
+use super::volume::Volume;
+use super::{Fleet, Manifest, NODES, Seeds};
 use crate::checks::PAUSED;
 use crate::host::new_host;
+use crate::launch::REGION_DISTANCE;
 
 /// Time after which the connections of a dead pod have timed out.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(11);
@@ -66,12 +69,18 @@ pub(super) enum Phase {
 pub(super) struct Pod {
     pub(super) number: usize,
     pub(super) name: NodeId,
+    pub(super) ordinal: Option<usize>,
+    pub(super) manifest: Manifest,
+    pub(super) volume: Option<Rc<Volume>>,
     pub(super) host: Arc<SimHost>,
     pub(super) phase: Cell<Phase>,
     /// Set once the pod has found its cluster.
     pub(super) node: OnceCell<Node>,
+    pub(super) port: OnceCell<Port>,
     /// Whether the pod's store has ever been ready.
     pub(super) has_served: Cell<bool>,
+    /// Its own events up to the last request.
+    pub(super) writes: RefCell<Context>,
     /// The bytes of data per second that it processes until it has loaded. Zero is unlimited.
     pub(super) load_rate: Arc<AtomicU64>,
     pub(super) was_paused: Cell<bool>,
@@ -90,6 +99,26 @@ pub(super) struct Node {
 impl Pod {
     pub(super) fn store(&self) -> Option<&Store> {
         self.node.get().map(|node| &node.store)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.phase.get(), Phase::Ended(_))
+    }
+
+    /// Returns true if a seed names this pod, so that it stays a member when it stops.
+    pub(super) fn is_named(&self) -> bool {
+        self.manifest.seeds != Seeds::Group && self.ordinal.is_some_and(|it| it < NODES)
+    }
+
+    fn store_config(&self) -> StoreConfig {
+        let mut config = match self.manifest.regions {
+            0 => StoreConfig::default(),
+            _ => StoreConfig::wan(),
+        };
+        if self.volume.is_some() {
+            config.durability = Durability::Acknowledged;
+        }
+        config
     }
 
     pub(super) fn serves(&self) -> bool {
@@ -132,7 +161,7 @@ impl Fleet {
 
     /// Returns the pods that are running or stopping.
     pub(super) fn live_pods(&self) -> Vec<Rc<Pod>> {
-        self.pods_where(|pod| !matches!(pod.phase.get(), Phase::Ended(_)))
+        self.pods_where(|pod| !pod.has_ended())
     }
 
     /// Returns the pods that are running, and have not been told to stop.
@@ -166,79 +195,95 @@ impl Fleet {
         self.pod(pod).clean_stop.get().is_some()
     }
 
-    /// Starts `count` pods without waiting for them, and returns them.
-    pub fn start(&self, count: usize, load: Load) -> Vec<usize> {
-        let start = |_| {
-            // As in a Deployment, the order of the names says nothing about the age of the pods.
-            let prefix = self.rng.borrow_mut().below(100);
-            let name = format!("p{prefix:02}-{}", self.pods.borrow().len());
-            let name: NodeId = name.parse().expect("the name is valid");
+    /// Creates a pod with `name`, and returns its process.
+    pub(super) fn create(&self, name: NodeId, ordinal: Option<usize>, load: Load) -> usize {
+        let earlier = self.pods_where(|pod| pod.name == name);
+        assert!(earlier.iter().all(|it| it.has_ended()), "{name} is in use");
+        if earlier.is_empty() {
             self.network.add_node(&name);
-            self.dns.add(&name);
-            self.launch(name, load, true)
-        };
-        let pods = Vec::from_iter((0..count).map(start));
-        self.journal.log(format!("{pods:?} start, {load:?}"));
-        pods
+        }
+        self.dns.add(&name);
+        let pod = self.launch(name, ordinal, load);
+        self.place(&pod);
+        let line = format!("{} starts as {}, {load:?}", pod.number, pod.name);
+        self.journal.log(line);
+        pod.number
     }
 
     /// Kills the process of `pod`, and starts another under its name. Returns that one.
     pub fn restart(&self, pod: usize, load: Load) -> usize {
         let old = self.pod(pod);
         self.end_abruptly(&old);
-        let new = self.launch(old.name.clone(), load, false);
+        let new = self.launch(old.name.clone(), old.ordinal, load).number;
         self.journal
             .log(format!("{pod} restarts as {new}, {load:?}"));
         new
     }
 
-    fn launch(&self, name: NodeId, load: Load, is_new: bool) -> usize {
-        let seed = self.rng.borrow_mut().next_u64();
+    fn launch(&self, name: NodeId, ordinal: Option<usize>, load: Load) -> Rc<Pod> {
+        let (seed, manifest) = (self.rng.borrow_mut().next_u64(), self.manifest.get());
+        let volume = ordinal.filter(|_| manifest.has_volumes).map(|ordinal| {
+            let mut volumes = self.volumes.borrow_mut();
+            let volume = volumes.entry(ordinal);
+            Rc::clone(volume.or_insert_with(|| Rc::new(Volume::new())))
+        });
+        let disk = (volume.as_ref()).map_or_else(FaultyDisk::new, |it| it.disk.clone());
         let pod = Rc::new(Pod {
             number: self.pods.borrow().len(),
             name,
-            host: new_host(self.now(), seed, FaultyDisk::new()),
+            ordinal,
+            manifest,
+            volume,
+            host: new_host(self.now(), seed, disk),
             phase: Cell::new(Phase::Running),
             node: OnceCell::new(),
+            port: OnceCell::new(),
             has_served: Cell::new(false),
+            writes: RefCell::default(),
             load_rate: Arc::new(load.bytes_per_sec().into()),
             was_paused: Cell::new(false),
             clean_stop: Cell::new(None),
             signal: Notify::new(),
         });
         self.pods.borrow_mut().push(Rc::clone(&pod));
-        if is_new {
-            self.place(&pod);
-        }
         self.journal.count("pods", 1);
-        let (fleet, number) = (self.clone(), pod.number);
+        let (fleet, launched) = (self.clone(), Rc::clone(&pod));
         spawn_local(async move { pod.host.run(fleet.run_pod(&pod)).await });
-        number
+        launched
     }
 
-    async fn run_pod(&self, pod: &Rc<Pod>) {
+    async fn join(&self, pod: &Pod) -> Cluster {
+        let region = (pod.ordinal).and_then(|it| it.checked_rem(pod.manifest.regions));
+        if let Some(region) = region {
+            self.network.set_region(&pod.name, region, REGION_DISTANCE);
+        }
         let settings = SimulatedNode {
             name: pod.name.clone(),
             address: pod.name.to_string(),
-            seeds: vec![SERVICE.to_owned()],
+            seeds: pod.manifest.seed_addresses(),
             nodes: NODES,
             join_only: false,
             is_read_replica: false,
-            data: None,
+            data: pod.volume.as_ref().map(|volume| volume.path()),
             timing: SwimTiming::default(),
             removal_grace: self.removal_grace.get(),
             bootstrap_until: None,
-            region: None,
+            region: region.map(|it| format!("region{it}").parse().expect("the name is valid")),
         };
         let transport = Box::new(PodTransport::new(self, pod));
         let id = "pods".parse().expect("the name is valid");
+        let cluster = Cluster::join_simulated(id, settings, transport).await;
+        cluster.expect("the pod joins")
+    }
+
+    async fn run_pod(&self, pod: &Rc<Pod>) {
         let cluster = tokio::select! {
             biased;
-            () = pod.signal.notified() => return self.remove(pod, Duration::ZERO),
-            cluster = Cluster::join_simulated(id, settings, transport) => cluster,
+            () = pod.signal.notified() => return self.exit(pod),
+            cluster = self.join(pod) => cluster,
         };
-        let (cluster, data) = (cluster.expect("the pod joins"), DistributedData::new());
-        let store = start_loading(&data, &cluster, StoreConfig::default()).await;
+        let data = DistributedData::new();
+        let store = start_loading(&data, &cluster, pod.store_config()).await;
         let store = store.expect("the store starts");
         let node = pod.node.get_or_init(|| Node {
             first_replica: store.status().expect("the store runs").replica.replica,
@@ -249,16 +294,25 @@ impl Fleet {
         // As in a real service, the campaign runs until the store stops.
         let (fleet, leader) = (self.clone(), Rc::clone(pod));
         spawn_local(async move { leader.host.run(fleet.campaign(&leader)).await });
+        if pod.manifest.has_ordinals {
+            self.open_port(pod, &node.store);
+            let (fleet, called) = (self.clone(), Rc::clone(pod));
+            spawn_local(async move { called.host.run(fleet.use_primary(&called)).await });
+        }
         tokio::select! {
             biased;
             () = pod.signal.notified() => {}
             () = self.serve(pod, &node.store) => unreachable!("the service never returns"),
         }
         self.stop_store(pod, node).await;
+        self.exit(pod);
     }
 
     async fn stop_store(&self, pod: &Pod, node: &Node) {
-        let (began, writes) = (self.now(), pod.own_events());
+        let (began, writes) = (self.now(), pod.writes.take());
+        if let Some(port) = pod.port.get() {
+            port.close().await;
+        }
         let result = node.data.stop().await;
         let (journal, took) = (&self.journal, self.now() - began);
         journal.log(format!(
@@ -269,19 +323,34 @@ impl Fleet {
         journal.expect_unless(excuse, took <= MAX_STOP_TIME, STOP_TOO_SLOW, took);
         let excuse = self.obstacle_to_majority(began);
         self.record_stop(pod, began);
-        let excuse = excuse.or(self.loss_of_all_data(began));
-        journal.expect_unless(excuse, result.is_ok(), STOP_FAILED, pod.number);
+        let all_lost = self.loss_of_all_data(began);
+        journal.expect_unless(excuse.or(all_lost), result.is_ok(), STOP_FAILED, pod.number);
         if result.is_ok() {
             pod.clean_stop.set(Some(began));
             let others = self.pods_where(|other| {
                 other.number != pod.number
                     && !matches!(other.phase.get(), Phase::Ended(at) if at < began)
             });
-            let is_held =
-                writes.is_empty() || others.iter().any(|it| writes.is_subset(&it.events()));
-            journal.expect(is_held, NOT_HANDED_OVER, pod.number);
+            let is_held = writes.is_empty()
+                || pod.volume.is_some() && pod.is_named()
+                || others.iter().any(|it| writes.is_subset(&it.events()));
+            journal.expect_unless(all_lost, is_held, NOT_HANDED_OVER, pod.number);
         }
+    }
+
+    /// Ends the process of a `pod` that was told to stop.
+    fn exit(&self, pod: &Pod) {
+        self.end_process(pod);
         self.remove(pod, Duration::ZERO);
+    }
+
+    fn end_process(&self, pod: &Pod) {
+        pod.host.freeze();
+        pod.phase.set(Phase::Ended(self.now()));
+        self.network.set_awake(&pod.name, false);
+        if let Some(volume) = &pod.volume {
+            volume.detach(&mut self.rng.borrow_mut());
+        }
     }
 
     /// Sends SIGTERM to `pods`, without waiting for them.
@@ -300,6 +369,12 @@ impl Fleet {
         }
         self.change.notify_waiters();
         self.update_risks();
+    }
+
+    /// Deletes the volume of `ordinal`, which is not running.
+    pub fn delete_volume(&self, ordinal: usize) {
+        self.journal.log(format!("volume {ordinal} is deleted"));
+        self.volumes.borrow_mut().remove(&ordinal);
     }
 
     /// Waits until all pods that were told to stop have done so.
@@ -326,18 +401,18 @@ impl Fleet {
         };
         self.journal
             .count(&format!("fault Kill of a {kind} pod"), 1);
-        pod.host.freeze();
-        pod.phase.set(Phase::Ended(self.now()));
-        self.network.set_awake(&pod.name, false);
+        self.end_process(pod);
         self.record_kill(pod);
         self.change.notify_waiters();
     }
 
     /// Takes a `pod` whose process has ended off the network, and out of DNS after `linger`.
     fn remove(&self, pod: &Pod, linger: Duration) {
-        pod.phase.set(Phase::Ended(self.now()));
         self.dns.remove(&pod.name, linger);
-        self.network.set_awake(&pod.name, false);
+        // An ordinal may be used again.
+        if pod.ordinal.is_some() {
+            return;
+        }
         let (network, name) = (self.network.clone(), pod.name.clone());
         spawn_local(async move {
             sleep(IDLE_TIMEOUT).await;
@@ -346,32 +421,5 @@ impl Fleet {
             network.set_awake(&name, false);
             network.remove_node(&name);
         });
-    }
-
-    /// Starts or stops pods until `size` are running. Those that don't serve are stopped first.
-    pub fn scale_to(&self, size: usize, load: Load) {
-        let mut running = self.running();
-        if size > running.len() {
-            self.start(size - running.len(), load);
-        } else if size < running.len() {
-            self.rng.borrow_mut().shuffle(&mut running);
-            running.sort_by_key(|pod| !self.serves(*pod));
-            self.stop(&running[size..]);
-        }
-    }
-
-    /// Replaces all pods, `surge` at a time. If new ones don't become ready, it stops those instead,
-    /// and returns false.
-    pub async fn roll_out(&self, surge: usize, load: Load) -> bool {
-        for old in self.running().chunks(surge) {
-            let new = self.start(old.len(), load);
-            let all_serve = async || new.iter().all(|pod| self.serves(*pod));
-            if !self.within(40, all_serve).await {
-                self.stop(&new);
-                return false;
-            }
-            self.stop(old);
-        }
-        true
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dd_gossip::NodeId;
 use dd_store::{Consistency, ProblemKind, Severity, Store};
 
+use super::Fleet;
 use super::pods::{Phase, Pod};
 use super::service::{JOBS, ONLINE, writes_of};
-use super::{Fleet, Load, NODES};
 
 /// The documented time after which no problem is reported, in seconds.
 const RECOVERY_SECS: u64 = 120;
@@ -40,8 +40,7 @@ impl Fleet {
     /// Heals the network, keeps the minimum number of pods running, and makes the final checks.
     pub(super) async fn recover(&self) {
         self.heal();
-        self.scale_to(self.running().len().max(NODES), Load::Fast);
-        self.stopped().await;
+        self.restore_minimum().await;
         let (journal, began) = (&self.journal, self.now());
         if self.doubt_about_writes().is_some() {
             journal.count("disturbed runs", 1);
@@ -91,6 +90,7 @@ impl Fleet {
     /// Removes the members that are not running, as an operator does.
     pub fn remove_lost_pods(&self) {
         self.journal.log("an operator removes the lost pods");
+        self.risks.borrow_mut().has_operator_acted = true;
         let operator = &self.running_pods()[0];
         let cluster = &operator.node.get().expect("the pod serves").cluster;
         for lost in members_of(operator).difference(&self.running_names()) {
@@ -132,6 +132,10 @@ impl Fleet {
         let (journal, began) = (&self.journal, self.now());
         let has_leader = async || self.history.led_at.get() > Some(began);
         journal.expect(self.within(30, has_leader).await, NO_LEADER, ());
+        if self.manifest.get().has_ordinals {
+            let has_primary = async || self.replies.last_at.get() > Some(began);
+            journal.expect(self.within(30, has_primary).await, NO_LEADER, "no primary");
+        }
         let names = self.running_names();
         for pod in self.running_pods() {
             let store = pod.store().expect("the pod serves");

@@ -11,7 +11,7 @@ use std::time::Duration;
 use dd_gossip::NodeId;
 
 use super::pods::Pod;
-use super::{Fleet, NODES};
+use super::{Fleet, NODES, Seeds};
 use crate::checks::Excuse;
 
 /// Time after a network fault in which connections return, and all pods get each other's writes.
@@ -22,6 +22,8 @@ const REMOVAL_TIME: Duration = Duration::from_secs(120);
 const SPREAD_TIME: Duration = Duration::from_secs(2);
 /// Time in which the others declare a killed leader down, and elect the next.
 const FAILOVER_TIME: Duration = Duration::from_secs(15);
+/// Time in which pods that have returned together reach each other, and elect a leader.
+const RETURN_TIME: Duration = FAILOVER_TIME;
 
 const HALF_VANISHED: Excuse = "half of the voters may have vanished";
 const NETWORK_FAULT: Excuse = "the network has had a fault";
@@ -39,12 +41,18 @@ pub(super) struct Risks {
     /// The pods that may have held confirmed writes, and ended without handing them to a majority,
     /// each after the time of its end.
     losses: Vec<(Duration, usize)>,
+    /// When a pod that may have been a member was last killed.
+    killed_at: Option<Duration>,
     /// The pods that are sure to have had a vote, because they served while all was well.
     voters: BTreeSet<usize>,
     /// The last time at which fewer pods than the minimum were serving.
     too_few_at: Duration,
     /// Whether the lost pods have ever been as many as the voters. Only an operator may end that.
     has_half_vanished: bool,
+    /// When that last ended, because all lost pods had returned with their volumes.
+    returned_at: Option<Duration>,
+    /// Whether an operator has removed members, and with them what only their volumes had.
+    pub(super) has_operator_acted: bool,
     /// When no running pod was left that had served.
     all_lost_at: Option<Duration>,
 }
@@ -72,6 +80,13 @@ impl Fleet {
         pod.store().is_some() && self.ballast.borrow().is_subset(&pod.events())
     }
 
+    /// Returns true if `pod` has the ordinal of an earlier one that may have been a member.
+    pub(super) fn is_returning(&self, pod: &Pod) -> bool {
+        let is_earlier = |it: &Pod| it.ordinal == pod.ordinal && it.number < pod.number;
+        let earlier = self.pods_where(|it| is_earlier(it) && self.may_be_member(it));
+        pod.ordinal.is_some() && !earlier.is_empty()
+    }
+
     pub(super) fn begin_network_fault(&self) {
         self.change.notify_waiters();
         let mut risks = self.risks.borrow_mut();
@@ -88,6 +103,7 @@ impl Fleet {
 
     pub(super) fn record_kill(&self, pod: &Pod) {
         if self.may_be_member(pod) {
+            self.risks.borrow_mut().killed_at = Some(self.now());
             self.record_loss(pod);
         }
     }
@@ -100,8 +116,13 @@ impl Fleet {
         };
         let has_data = |other: &Rc<Pod>| other.number != pod.number && self.may_be_member(other);
         let is_last = !self.live_pods().iter().any(has_data);
-        if (is_unsafe || is_last) && self.may_be_member(pod) {
-            self.record_loss(pod);
+        let stays = pod.is_named() || pod.volume.is_some() && pod.manifest.seeds == Seeds::Group;
+        if (is_unsafe || is_last || stays) && self.may_be_member(pod) {
+            // The controller brings a named pod back, with all that its volume has.
+            match pod.is_named() && pod.volume.is_some() {
+                true => self.record_absence(pod),
+                false => self.record_loss(pod),
+            }
         }
     }
 
@@ -115,10 +136,14 @@ impl Fleet {
     }
 
     fn record_loss(&self, pod: &Pod) {
-        let mut risks = self.risks.borrow_mut();
-        risks.lost.insert(pod.name.clone(), self.now());
-        risks.losses.push((self.now(), pod.number));
-        drop(risks);
+        let loss = (self.now(), pod.number);
+        self.risks.borrow_mut().losses.push(loss);
+        self.record_absence(pod);
+    }
+
+    fn record_absence(&self, pod: &Pod) {
+        let name = pod.name.clone();
+        self.risks.borrow_mut().lost.insert(name, self.now());
         self.update_risks();
     }
 
@@ -128,6 +153,16 @@ impl Fleet {
         let serving = Vec::from_iter(running.iter().filter(|pod| pod.serves()));
         if serving.len() < NODES {
             risks.too_few_at = now;
+        }
+        let has_volumes = self.manifest.get().has_volumes;
+        // Pods with volumes return with their votes.
+        let is_back = |name: &NodeId| serving.iter().any(|pod| pod.name == *name);
+        if has_volumes && risks.has_half_vanished && risks.lost.keys().all(is_back) {
+            self.journal.log("all lost pods are back");
+            risks.has_half_vanished = false;
+            risks.lost.clear();
+            risks.voters.extend(serving.iter().map(|pod| pod.number));
+            risks.returned_at = Some(now);
         }
         if !risks.has_half_vanished && !risks.is_disturbed(now) {
             for pod in &serving {
@@ -146,7 +181,8 @@ impl Fleet {
             self.journal.log(HALF_VANISHED);
             risks.has_half_vanished = true;
         }
-        if !risks.losses.is_empty() && !running.iter().any(|pod| pod.has_served.get()) {
+        let has_data = has_volumes || running.iter().any(|pod| pod.has_served.get());
+        if !risks.losses.is_empty() && !has_data {
             risks.all_lost_at = Some(now);
         }
     }
@@ -159,9 +195,10 @@ impl Fleet {
     /// Returns why a call that began at `since` may have found no majority.
     pub(super) fn obstacle_to_majority(&self, since: Duration) -> Option<Excuse> {
         let risks = self.risks.borrow();
+        let is_returning = (risks.returned_at).is_some_and(|at| at + RETURN_TIME >= since);
         let reasons = [
             (risks.is_disturbed(since), NETWORK_FAULT),
-            (risks.has_half_vanished, HALF_VANISHED),
+            (risks.has_half_vanished || is_returning, HALF_VANISHED),
             (risks.voters.is_empty(), TOO_FEW_PODS),
         ];
         reasons.into_iter().find_map(|(is, why)| is.then_some(why))
@@ -170,14 +207,17 @@ impl Fleet {
     /// Returns why there may have been no leader ever since `since`.
     pub(super) fn obstacle_to_leader(&self, since: Duration) -> Option<Excuse> {
         let risks = self.risks.borrow();
-        let is_recent = |(at, _): &(Duration, usize)| *at + FAILOVER_TIME >= since;
+        let is_recent = |at: Duration| at + FAILOVER_TIME >= since;
         (self.obstacle_to_majority(since))
-            .or(risks
-                .losses
-                .last()
-                .is_some_and(is_recent)
-                .then_some(FAILING_OVER))
+            .or((risks.killed_at.is_some_and(is_recent)).then_some(FAILING_OVER))
             .or((risks.too_few_at >= since).then_some(TOO_FEW_PODS))
+    }
+
+    /// Returns why a write may be lost that a majority has confirmed `during` that time.
+    pub(super) fn risk_to_confirmed(&self, during: &RangeInclusive<Duration>) -> Option<Excuse> {
+        let is_on_disks =
+            self.manifest.get().has_volumes && !self.risks.borrow().has_operator_acted;
+        self.risk_to_write(during, 1).filter(|_| !is_on_disks)
     }
 
     /// Returns why a write may be lost that was made `during` that time, if it survives the loss of
@@ -208,6 +248,9 @@ impl Fleet {
     /// Returns why the cluster may have had to assume that confirmed writes were lost.
     pub(super) fn doubt_about_writes(&self) -> Option<Excuse> {
         let has_had_fault = !self.risks.borrow().network_faults.is_empty();
-        (self.need_of_operator()).or(has_had_fault.then_some(NETWORK_FAULT))
+        let has_returned = self.risks.borrow().returned_at.is_some();
+        (self.need_of_operator())
+            .or(has_returned.then_some(HALF_VANISHED))
+            .or(has_had_fault.then_some(NETWORK_FAULT))
     }
 }

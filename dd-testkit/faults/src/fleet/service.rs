@@ -34,7 +34,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 /// The documented limit for the time without a leader.
-const MAX_LEADER_GAP: Duration = Duration::from_secs(3);
+pub(super) const MAX_LEADER_GAP: Duration = Duration::from_secs(3);
 
 const MAJORITY_FAILED: &str = "a majority call failed";
 const READ_MISSED: &str = "a majority read missed a confirmed write";
@@ -53,7 +53,7 @@ pub(super) const CHECKS: &[&str] = &[
     WROTE_WHILE_LOADING,
 ];
 
-type Period = RangeInclusive<Duration>;
+pub(super) type Period = RangeInclusive<Duration>;
 
 /// What the clients of all pods have seen.
 #[derive(Default)]
@@ -130,6 +130,7 @@ impl Fleet {
     /// Counts a write of `pod`, and returns their number.
     fn write(&self, pod: &Pod, store: &Store) -> Result<i128, StoreError> {
         store.update(&WRITES.key(pod.number as u64), |it| it.add(1))?;
+        pod.writes.replace(pod.own_events());
         let mut accepted = self.history.accepted.borrow_mut();
         let count = accepted.entry(pod.number).or_default();
         *count += 1;
@@ -178,7 +179,7 @@ impl Fleet {
             let Some((count, during)) = missed.or(due.last()) else {
                 continue;
             };
-            let excuse = self.risk_to_write(during, 1);
+            let excuse = self.risk_to_confirmed(during);
             let example = (pod.number, writer, count, during);
             (self.journal).expect_unless(excuse, missed.is_none(), READ_MISSED, example);
         }
@@ -192,7 +193,7 @@ impl Fleet {
         match jobs.spend(&job.to_string(), 1).await {
             Ok(_) => {
                 let earlier = (self.history.jobs.borrow_mut()).insert(job, began..=self.now());
-                let excuse = earlier.as_ref().and_then(|it| self.risk_to_write(it, 1));
+                let excuse = earlier.as_ref().and_then(|it| self.risk_to_confirmed(it));
                 (self.journal).expect_unless(excuse, earlier.is_none(), JOB_RAN_TWICE, job);
             }
             Err(SpendError::Spent { .. }) => self.check_call(pod, began, None::<()>),
@@ -229,7 +230,7 @@ impl Fleet {
         earlier: Option<(FencingToken, Period)>,
     ) {
         if let Some((earlier, during)) = earlier {
-            let excuse = self.risk_to_write(&during, 1);
+            let excuse = self.risk_to_confirmed(&during);
             (self.journal).expect_unless(excuse, token >= earlier, TOKEN_FELL, (token, earlier));
         }
         self.history

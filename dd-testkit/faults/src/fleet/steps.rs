@@ -21,6 +21,10 @@ enum Step {
     StopLoading,
     KillLoading,
     CutLoading,
+    /// Starts enough pods for a cluster, which only reach each other.
+    StartApart,
+    /// Cuts off pods that are loading, and restarts them.
+    RestartLoading,
     /// Kills fewer than half of the pods, and replaces them.
     Kill,
     Restart,
@@ -47,6 +51,8 @@ const ORDERLY: &[Step] = &[
     Step::CutLoading,
     Step::Heal,
 ];
+/// More such steps, in which pods with volumes could take themselves for a cluster.
+const APART: &[Step] = &[Step::StartApart, Step::RestartLoading];
 const CRASHES: &[Step] = &[Step::Kill, Step::Kill, Step::Restart, Step::KillMany];
 const NETWORK_FAULTS: &[Step] = &[
     Step::Partition,
@@ -64,6 +70,9 @@ impl Fleet {
     pub(super) async fn take_steps(&self, skipped: &BTreeSet<usize>) {
         let mut rng = Rng::new(self.journal.seed().rotate_left(32));
         let mut kinds = ORDERLY.to_vec();
+        if self.manifest.get().has_ordinals {
+            kinds.extend(APART);
+        }
         for faults in [CRASHES, NETWORK_FAULTS] {
             if rng.chance(50) {
                 kinds.extend((0..3).filter_map(|_| rng.pick(faults)));
@@ -104,6 +113,17 @@ impl Fleet {
             Step::StopLoading => self.stop(&self.start_loading(room, rng).await),
             Step::KillLoading => self.kill(&self.start_loading(room, rng).await, linger),
             Step::CutLoading => self.cut_off(&self.start_loading(room, rng).await, 100),
+            Step::StartApart => {
+                self.cut_off(&[], 100);
+                self.start(NODES, load);
+            }
+            Step::RestartLoading => {
+                let loading = self.start_loading(room, rng).await;
+                self.cut_off(&loading, 100);
+                loading
+                    .into_iter()
+                    .for_each(|it| _ = self.restart(it, load));
+            }
             Step::Kill => {
                 self.kill(&pods[..rng.range(1, (size - 1) / 2)], linger);
                 self.scale_to(size, load);

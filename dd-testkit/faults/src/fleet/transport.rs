@@ -1,4 +1,4 @@
-//! The transport of a pod: the simulated network, with a seed that DNS resolves.
+//! The transport of a pod: the simulated network, with seeds that DNS resolves.
 //!
 //! It also makes a small store take as long to load as a large one, by handing over the frames with
 //! data slowly. A slow link would not do, because queries alone would saturate it.
@@ -20,10 +20,10 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::Fleet;
-use super::dns::{Dns, SERVICE};
+use super::dns::Dns;
 use super::pods::Pod;
 
-/// Interval at which a transport resolves its seed again.
+/// Interval at which a transport resolves its seeds again.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of addresses that an ordinary dial of a seed tries, as over QUIC.
 const DIALLED_ADDRESSES: usize = 16;
@@ -34,6 +34,7 @@ pub(super) type Starved = Arc<Mutex<BTreeSet<NodeId>>>;
 pub(super) struct PodTransport {
     inner: Box<dyn Transport>,
     dns: Dns,
+    seeds: Vec<String>,
     starved: Starved,
     pod: NodeId,
     connected: Vec<NodeId>,
@@ -51,6 +52,7 @@ impl PodTransport {
         Self {
             inner: fleet.network.transport(&pod.name),
             dns: fleet.dns.clone(),
+            seeds: Vec::new(),
             starved: Arc::clone(&fleet.starved),
             pod: pod.name.clone(),
             load_rate: Arc::clone(&pod.load_rate),
@@ -77,8 +79,25 @@ impl PodTransport {
         Some(TransportEvent::Frame { peer, frame })
     }
 
-    fn dial(&mut self, pods: impl IntoIterator<Item = NodeId>) {
-        for pod in pods {
+    /// Returns where `seed` leads now.
+    fn check(&self, seed: &str) -> SeedCheck {
+        let listed = self.dns.resolve(seed);
+        if listed.is_empty() {
+            return SeedCheck::of_one(seed, None);
+        }
+        let answers = |pod: &NodeId| *pod == self.pod || self.connected.contains(pod);
+        let (nodes, silent): (Vec<_>, Vec<_>) = listed.into_iter().partition(answers);
+        SeedCheck {
+            seed: seed.to_owned(),
+            nodes,
+            silent: silent.iter().map(NodeId::to_string).collect(),
+        }
+    }
+
+    /// Dials up to `limit` addresses of each seed.
+    fn dial_seeds(&mut self, limit: usize) {
+        let resolve = |seed: &String| self.dns.resolve(seed).into_iter().take(limit);
+        for pod in self.seeds.iter().flat_map(resolve) {
             let dialled = self.inner.seed(pod.as_str());
             dialled.expect("a pod's name is its address");
         }
@@ -93,8 +112,12 @@ impl Transport for PodTransport {
     }
 
     fn seed(&mut self, address: &str) -> Result<(), AddressError> {
-        assert_eq!(address, SERVICE);
+        self.seeds.push(address.to_owned());
         Ok(())
+    }
+
+    fn forget_seeds(&mut self) {
+        self.seeds.clear();
     }
 
     fn forget(&mut self, node: &NodeId) {
@@ -121,7 +144,7 @@ impl Transport for PodTransport {
         while self.next_lookup.as_mut().poll(cx).is_ready() {
             let next = Instant::now() + LOOKUP_INTERVAL;
             self.next_lookup.as_mut().reset(next);
-            self.dial(self.dns.resolve().into_iter().take(DIALLED_ADDRESSES));
+            self.dial_seeds(DIALLED_ADDRESSES);
         }
         loop {
             if let Some(event) = self.release(cx) {
@@ -145,16 +168,21 @@ impl Transport for PodTransport {
     }
 
     fn poll_seed_check(&mut self, _: &mut Context<'_>) -> Poll<Option<Vec<SeedCheck>>> {
-        let listed = self.dns.resolve();
-        let answers = |pod: &NodeId| *pod == self.pod || self.connected.contains(pod);
-        let (nodes, silent): (Vec<_>, Vec<_>) = listed.iter().cloned().partition(answers);
-        let mut check = SeedCheck::of_one(SERVICE, None);
-        if !listed.is_empty() {
-            check.nodes = nodes;
-            check.silent = silent.iter().map(NodeId::to_string).collect();
-        }
-        self.dial(listed);
-        Poll::Ready(Some(vec![check]))
+        let checks = self.seeds.iter().map(|seed| self.check(seed)).collect();
+        self.dial_seeds(usize::MAX);
+        Poll::Ready(Some(checks))
+    }
+
+    fn redial(&mut self) {
+        self.dial_seeds(DIALLED_ADDRESSES);
+    }
+
+    fn has_delivered(&self, peer: &NodeId) -> bool {
+        self.inner.has_delivered(peer)
+    }
+
+    fn round_trip(&self, peer: &NodeId) -> Option<Duration> {
+        self.inner.round_trip(peer)
     }
 
     fn close(&mut self) {

@@ -80,9 +80,8 @@ fn an_empty_node_is_not_ready_until_it_has_loaded() {
     });
 }
 
-/// `docs/failures.md` describes this case.
 #[test]
-fn a_cut_off_majority_of_empty_nodes_starts_with_part_of_the_data() {
+fn a_cut_off_majority_of_empty_nodes_waits_for_the_rest_of_the_data() {
     const KEYS: u64 = 1000;
     Scenario::new(3).run(async |cluster| {
         let set = format!("SET key:{{}} {}", "x".repeat(1000));
@@ -100,13 +99,10 @@ fn a_cut_off_majority_of_empty_nodes_starts_with_part_of_the_data() {
         cluster.wait(20).await;
         assert!(!cluster.is_ready(3) && !cluster.is_ready(4));
 
-        // With it, they are three of five members.
+        // With it, they are three of five nodes, and enough for a cluster.
         cluster.start(0);
-        cluster.wait(20).await;
-        for node in [0, 3, 4] {
-            let keys = cluster.call(node, "DBSIZE").await.item();
-            assert!((1..KEYS).contains(&keys), "n{node} has {keys} keys");
-        }
+        cluster.wait(40).await;
+        assert_eq!([0, 3, 4].map(|node| cluster.is_ready(node)), [false; 3]);
 
         cluster.heal();
         cluster.settle().await;

@@ -67,7 +67,7 @@ fn new_nodes_that_could_replace_all_members_wait_for_their_data() {
 }
 
 #[test]
-fn new_nodes_name_their_lost_sources_and_start_once_those_are_removed() {
+fn new_nodes_name_their_lost_sources() {
     Scenario::new(3).run(async |cluster| {
         join_and_split(cluster, 3, 0).await;
         let problems = cluster.problems(3);
@@ -76,12 +76,21 @@ fn new_nodes_name_their_lost_sources_and_start_once_those_are_removed() {
             .find(|it| it.kind == ProblemKind::CatchingUp);
         let problem = problem.expect("the node is catching up");
         assert!(problem.text.ends_with("data: n0, n1, n2"), "{problem}");
-        assert!(problem.remedy.contains("dd-node remove"), "{problem}");
+    });
+}
 
-        cluster.give_up_data();
-        (0..3).for_each(|old| cluster.remove(3, old));
-        cluster.wait(1).await;
-        assert_eq!(NEW.map(|new| cluster.is_ready(new)), [true; 2]);
+/// The members know a higher generation of the node than the one that it starts with.
+#[test]
+fn an_empty_node_whose_clock_was_ahead_does_not_flood_the_network_while_it_loads() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.stop(2).await;
+        cluster.start_with_clock(2, 3000);
+        cluster.settle().await;
+        cluster.wipe(2);
+        // It waits for this member before it joins.
+        cluster.isolate(&[0]);
+        cluster.start(2);
+        cluster.wait(MEMBER_WAIT).await;
     });
 }
 
@@ -95,8 +104,8 @@ fn an_empty_store_scales_up() {
 }
 
 #[test]
-fn a_majority_starts_although_its_founder_dies_at_once() {
-    for millis in 0..4 {
+fn a_cluster_starts_although_its_founder_crashes_at_once() {
+    for millis in [0, 1, 2, 3, 10, 100] {
         Scenario::new(3).run_unstarted(async |cluster| {
             (0..3).for_each(|node| cluster.start(node));
             while !cluster.has_joined(1) {
@@ -105,7 +114,11 @@ fn a_majority_starts_although_its_founder_dies_at_once() {
             sleep(Duration::from_millis(millis)).await;
             cluster.crash(0);
             cluster.wait(2 * MEMBER_WAIT).await;
-            assert!(cluster.is_ready(1) && cluster.is_ready(2), "{millis} ms");
+            // Unless it has admitted one of them, both wait for it.
+            assert_eq!(cluster.is_ready(1), cluster.is_ready(2), "{millis} ms");
+            cluster.start(0);
+            cluster.wait(2 * MEMBER_WAIT).await;
+            assert!((0..3).all(|node| cluster.is_ready(node)), "{millis} ms");
         });
     }
 }
@@ -128,13 +141,14 @@ fn diskless_nodes_restart_together() {
 }
 
 #[test]
-fn two_of_a_static_five_start_although_a_third_has_crashed() {
+fn the_first_start_of_a_static_list_needs_all_nodes() {
     let scenario = Scenario::new(5).deployment(Deployment::StaticList);
     scenario.run_unstarted(async |cluster| {
-        (0..3).for_each(|node| cluster.start(node));
-        cluster.wait(2).await;
-        cluster.crash(2);
+        (0..4).for_each(|node| cluster.start(node));
         cluster.wait(2 * MEMBER_WAIT).await;
-        assert!(cluster.is_ready(0) && cluster.is_ready(1));
+        assert!(!(0..4).any(|node| cluster.is_ready(node)));
+        cluster.start(4);
+        cluster.wait(2).await;
+        assert!((0..5).all(|node| cluster.is_ready(node)));
     });
 }

@@ -203,7 +203,8 @@ fn a_majority_that_restarts_empty_does_not_reset_the_only_copy() {
         fill(cluster, 0, "old").await;
         cluster.isolate(&[2]);
         (0..2).for_each(|node| cluster.crash(node));
-        (0..2).for_each(|node| cluster.start(node));
+        cluster.give_up_data();
+        (0..2).for_each(|node| cluster.start_with_majority(node));
         cluster.wait(15).await;
         cluster.call(0, "INCR stray:0").await;
         cluster.stop(0).await;
@@ -224,10 +225,15 @@ fn the_last_node_to_leave_keeps_its_writes_if_it_starts_late() {
         }
         cluster.call(2, "INCR last:0").await;
         let confirm = async |store: &Store| store.confirmed(Consistency::majority()).await;
-        assert_eq!(cluster.with_store(2, confirm).await, Ok(()));
+        let refusal = cluster.with_store(2, confirm).await;
+        assert!(
+            format!("{refusal:?}").contains("TooFewNodes"),
+            "{refusal:?}"
+        );
         cluster.force_leave(2).await;
         (0..2).for_each(|node| cluster.start(node));
         cluster.wait(SEAL_SECS).await;
+        assert!(!cluster.is_ready(0) && !cluster.is_ready(1));
         cluster.start(2);
         expect_keys(cluster, &[0, 1, 2], &[("old", KEYS), ("last", 1)]).await;
     });

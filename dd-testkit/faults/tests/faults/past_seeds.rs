@@ -49,6 +49,8 @@ fn a_handover_for_a_broken_link_may_interrupt_any_client() {
         let mut interrupted = false;
         with_primary(Scenario::new(3), async |cluster| {
             cluster.start_workload("primary");
+            // The calls of node 2 are then in flight for much of the time.
+            cluster.delay(0, 2, Duration::from_millis(30));
             cluster.wait(seconds).await;
             cluster.cut(0, 1);
             // Unlike `wait`, this keeps the clients busy.

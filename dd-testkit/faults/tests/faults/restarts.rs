@@ -47,11 +47,12 @@ fn a_lost_member_is_replaced_after_a_rolling_restart() {
 }
 
 #[test]
-fn a_cut_off_surplus_member_is_not_removed_after_a_rolling_restart() {
+fn a_cut_off_member_of_four_is_removed_and_returns_with_its_writes() {
     Scenario::new(3).run(async |cluster| {
         cluster.start(3);
         cluster.wait(20).await;
         cluster.isolate(&[2]);
+        cluster.call(2, "SET unsent 1").await;
         cluster.wait(15).await;
         for node in [0, 1, 3] {
             cluster.stop(node).await;
@@ -59,7 +60,11 @@ fn a_cut_off_surplus_member_is_not_removed_after_a_rolling_restart() {
             cluster.wait(5).await;
         }
         cluster.wait(70).await;
-        assert_eq!(member(cluster, 2).await.state, MemberState::Down);
+        assert_eq!(member(cluster, 2).await.state, MemberState::Removed);
+        cluster.heal();
+        cluster.wait(15).await;
+        assert_eq!(member(cluster, 2).await.state, MemberState::Up);
+        assert_eq!(cluster.call(0, "GET unsent").await.item(), 1);
     });
 }
 

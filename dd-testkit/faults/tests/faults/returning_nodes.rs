@@ -98,7 +98,8 @@ fn a_returning_follower_replaces_a_primary_that_has_crashed_meanwhile() {
 fn slow_reads_delay_a_failover_once_and_a_handover_not_at_all() {
     for (has_crashed, limit) in [(true, 14), (false, 2)] {
         with_primary(Scenario::new(3), async |cluster| {
-            cluster.wait(8).await;
+            // At about one moment in four, a failover over this link takes another 7 s.
+            sleep(Duration::from_millis(9110)).await;
             cluster.delay(1, 2, Duration::from_millis(550));
             match has_crashed {
                 true => cluster.crash(0),

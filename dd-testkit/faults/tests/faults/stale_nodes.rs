@@ -91,11 +91,13 @@ fn a_node_confirms_what_it_has_seen_of_a_dead_writer() {
 
 /// Shrinks five nodes to three, and brings the other two back next to a node that is cut off.
 async fn return_next_to_minority(cluster: &mut Script, are_removed: bool) {
+    (3..5).for_each(|spare| cluster.start(spare));
+    cluster.settle().await;
     cluster.call(0, "INCR id").await;
     cluster.settle().await;
     for node in [4, 3] {
         if are_removed {
-            cluster.stop(node).await;
+            cluster.crash(node);
             cluster.remove(0, node);
         } else {
             cluster.leave(node).await;
@@ -105,13 +107,14 @@ async fn return_next_to_minority(cluster: &mut Script, are_removed: bool) {
     cluster.isolate(&[2, 3, 4]);
     cluster.start(3);
     cluster.start(4);
-    cluster.wait(15).await;
+    // They first wait for a majority to admit them.
+    cluster.wait(45).await;
 }
 
 #[test]
 fn nodes_that_left_or_were_removed_return_without_their_votes() {
     for are_removed in [false, true] {
-        Scenario::new(5).run(async |cluster| {
+        Scenario::new(3).run(async |cluster| {
             return_next_to_minority(cluster, are_removed).await;
             expect_quorums(cluster, &[0], true).await;
             expect_quorums(cluster, &[2, 3], false).await;
@@ -145,7 +148,7 @@ fn a_node_that_left_needs_no_peer_to_end_its_vote() {
 
 #[test]
 fn an_ended_vote_does_not_return_with_a_restart() {
-    let scenario = Scenario::new(5).configure(|it| it.durability = Durability::Acknowledged);
+    let scenario = Scenario::new(3).configure(|it| it.durability = Durability::Acknowledged);
     scenario.run(async |cluster| {
         return_next_to_minority(cluster, true).await;
         for node in 2..5 {

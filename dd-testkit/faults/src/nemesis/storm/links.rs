@@ -9,6 +9,7 @@ use super::{Storm, millis_up_to};
 use crate::nemesis::{Nemesis, NetworkFault};
 use crate::network::MAX_REDIAL_TIME;
 use crate::settings::Deployment;
+use crate::strays::Launch;
 use crate::workloads::reader_name;
 
 /// Time for which the links keep their different latencies after a heal.
@@ -152,11 +153,11 @@ impl Nemesis {
             }
             JoinMinority => {
                 self.isolate(&nodes);
-                spares.for_each(|spare| world.start_joining(spare));
+                spares.for_each(|spare| world.start_as(spare, Launch::JoinOnly));
             }
             JoinAndSplit => {
                 network.heal();
-                spares.for_each(|spare| world.start_joining(spare));
+                spares.for_each(|spare| world.start_as(spare, Launch::JoinOnly));
                 // Joining and loading take a few round trips of 2 ms.
                 sleep(millis_up_to(&mut self.rng, 20)).await;
                 self.isolate(&nodes);

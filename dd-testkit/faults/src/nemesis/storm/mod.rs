@@ -16,6 +16,7 @@ use self::links::LinkStep;
 use self::processes::ProcessStep;
 use super::{Nemesis, REST_TIME};
 use crate::settings::Deployment;
+use crate::strays::Launch;
 use crate::workloads::READ_REPLICA;
 
 /// Maximum number of steps in a storm, including the episode's fault that may end it.
@@ -99,7 +100,7 @@ impl Nemesis {
         let profile = Profile::random(&mut plan, self.world.has_workload(READ_REPLICA));
         if self.world.settings.deployment == Deployment::Group && plan.chance(30) {
             self.announce(format_args!("Rollout"), format!("n{}", self.world.size));
-            self.world.start_joining(self.world.size);
+            self.world.start_as(self.world.size, Launch::JoinOnly);
             self.hold(REPLACEMENT_TIME).await;
         }
         let mut storm = Storm {

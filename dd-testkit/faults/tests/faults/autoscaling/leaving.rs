@@ -77,22 +77,22 @@ fn a_write_is_not_missed_when_five_of_its_seven_holders_leave() {
     check_write_during_departure(2, 5, 5);
 }
 
-/// Documents the limit under "Membership changes" in `docs/failures.md`.
 #[test]
-fn removing_most_holders_of_a_write_lets_a_read_miss_it_until_the_data_arrives() {
+fn most_holders_of_a_write_are_only_removed_once_others_have_it() {
     run(1, async |fleet| {
         grow_to(fleet, 5).await;
         fleet.starve(&[3, 4]);
         assert!(confirms(fleet, 0, 1).await);
         fleet.kill(&[1, 2], 0);
         assert!(!misses(fleet, 3, 1).await);
-        assert!(fleet.within(120, async || fleet.member_count(3) == 3).await);
+        fleet.wait(100).await;
+        assert_eq!(fleet.member_count(3), 5);
         // The pod that has the write answers last.
         fleet.delay(0, 3, Duration::from_millis(300));
         fleet.wait(2).await;
-        assert!(misses(fleet, 3, 1).await);
+        assert!(!misses(fleet, 3, 1).await);
         fleet.heal();
-        assert!(fleet.within(30, async || !misses(fleet, 3, 1).await).await);
+        assert!(fleet.within(60, async || fleet.member_count(3) == 3).await);
     });
 }
 
@@ -113,9 +113,9 @@ fn leaving_pods_that_lose_their_majority_let_a_later_one_go_first() {
 fn the_last_pods_wait_for_their_successors() {
     run(1, async |fleet| {
         assert!(confirms(fleet, 0, 1).await);
-        fleet.stop(&[0, 1, 2]);
-        fleet.wait(2).await;
         let new = fleet.start(3, Load::Medium);
+        fleet.wait(1).await;
+        fleet.stop(&[0, 1, 2]);
         fleet.stopped().await;
         assert!(fleet.all_serve_within(30).await);
         let has_item = async |store: &Store| store.read(&ITEMS, |it| it.contains(&1));
@@ -125,15 +125,11 @@ fn the_last_pods_wait_for_their_successors() {
 }
 
 #[test]
-fn the_last_pod_fails_to_stop_because_the_data_ends_with_it() {
+fn all_pods_stop_together_without_an_error_or_a_timeout() {
     run(1, async |fleet| {
-        // It may not know of the pods that are cut off.
-        fleet.cut_off(&[], 100);
-        fleet.start(3, Load::Fast);
         fleet.stop(&[0, 1, 2]);
-        fleet.stopped().await;
-        let clean = (0..3).filter(|pod| fleet.has_stopped_cleanly(*pod));
-        assert_eq!(clean.count(), 2);
+        fleet.wait(3).await;
+        assert!((0..3).all(|pod| fleet.has_stopped_cleanly(pod)));
     });
 }
 

@@ -1,18 +1,19 @@
-//! A service without volumes that scales. Every script also makes the checks of a scaling seed: no
+//! A service that scales. Every script also makes the checks of a scaling seed: no
 //! majority call fails while the pods are connected, nothing is lost, and the cluster recovers.
 
 mod joining;
 mod leaving;
 mod searching;
 mod seeds;
+mod stateful_sets;
 
 use std::time::Duration;
 
-use dd_fault_test::{Fleet, Load, Report};
+use dd_fault_test::{Fleet, Load, Manifest, Report};
 
 /// Runs `script` on a fleet without pods.
 fn run_unstarted(seed: u64, script: impl AsyncFnOnce(&Fleet)) -> Report {
-    Fleet::run(seed, script).unwrap_or_else(|report| panic!("{report}"))
+    Fleet::run(seed, Manifest::DEPLOYMENT, script).unwrap_or_else(|report| panic!("{report}"))
 }
 
 /// Runs `script` on the pods 0, 1 and 2, which have some data.

@@ -1,6 +1,6 @@
 //! When pods bootstrap a cluster, and what they do once they have lost its members.
 
-use dd_fault_test::{Fleet, Load};
+use dd_fault_test::{Fleet, Load, Manifest};
 
 use super::{assert_none_serves, run, run_unstarted, start_loading, start_waiting};
 
@@ -111,7 +111,8 @@ fn a_new_cluster_deletes_the_owned_keys_of_the_one_that_died() {
 #[test]
 fn a_new_cluster_deletes_the_owned_keys_that_a_loading_pod_has_left() {
     let skipped = [0, 3, 5, 6].into();
-    Fleet::run_seed(5272, &skipped).unwrap_or_else(|report| panic!("{report}"));
+    Fleet::run_seed(5272, Manifest::DEPLOYMENT, &skipped)
+        .unwrap_or_else(|report| panic!("{report}"));
 }
 
 #[test]

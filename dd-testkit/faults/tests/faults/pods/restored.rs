@@ -1,8 +1,11 @@
 //! A cluster that was restored from a backup meets the one that the backup came from.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use dd_gossip::{ClusterId, Config, DiskLog, Replica, Time};
 use dd_store::types::PnCounter;
 use dd_store::{Key, ProblemKind, Store};
+use dd_test_host::START;
 use dd_testkit::FaultyDisk;
 
 use super::{Pods, Template, deploy, name, wait};
@@ -44,6 +47,7 @@ fn clusters_only_share_their_members_if_their_data_merges() {
             pods.restore(0, 10);
             pods.count_hit(0).await;
             pods.cut(|pod| pod < 10);
+            pods.template.bootstrap_until = Some(UNIX_EPOCH + START + Duration::from_secs(600));
             pods.start(&[10, 11, 12], &[0, 1, 2, 10, 11, 12]).await;
             wait(seconds_apart).await;
             pods.network.heal();

@@ -28,7 +28,6 @@ impl Pods {
 
 #[test]
 fn pods_that_die_in_a_rollout_are_removed() {
-    // With 30 s of overlap, the old pods look like a surplus.
     for overlap in [2, 30] {
         for killed in [&[0][..], &[1], &[2], &[0, 1], &[0, 2], &[1, 2]] {
             deploy(overlap, Template::default(), async |pods| {

@@ -129,14 +129,14 @@ impl Service<'_> {
         }
     }
 
-    /// Starts three pods of a bad release in turn, each of which crashes beside the old ones.
+    /// Starts two pods of a bad release in turn, each of which crashes beside the old ones.
     async fn fail_rollouts(&mut self) {
-        for _ in 0..3 {
+        for _ in 0..2 {
             let pod = self.next_pod;
             self.add_pod().await;
-            wait(20).await;
+            wait(8).await;
             self.pods.kill(pod);
-            wait(32).await;
+            wait(75).await;
             assert_eq!(
                 self.pods.state(self.running()[0], pod),
                 Some(MemberState::Removed)
