@@ -10,8 +10,8 @@ use crate::measure::distant::{Node, WanNetwork};
 
 /// Number of seed nodes.
 const SEEDS: usize = 3;
-/// Timeout for the cluster to become ready.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time allowed for each node to become ready. They join one after another.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Length of the window for measuring traffic, both when idle and after a join.
 const TRAFFIC_WINDOW: Duration = Duration::from_secs(5);
 
@@ -90,17 +90,16 @@ impl Cluster {
 
     fn run_until_ready(&mut self) -> Result<Duration, String> {
         let (began, all) = (self.net.now, self.net.nodes.len());
+        let timeout = JOIN_TIMEOUT * all as u32;
         let is_ready = |Node { replica, .. }: &Node| {
             replica.nodes() == all && replica.is_caught_up() && replica.votes()
         };
-        while self.net.now.since(began) < READY_TIMEOUT {
+        while self.net.now.since(began) < timeout {
             self.run(TICK * 50)?;
             if self.net.nodes.iter().all(is_ready) {
                 return Ok(self.net.now.since(began));
             }
         }
-        Err(format!(
-            "the cluster was not ready within {READY_TIMEOUT:?}"
-        ))
+        Err(format!("the cluster was not ready within {timeout:?}"))
     }
 }
