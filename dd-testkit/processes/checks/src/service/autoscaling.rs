@@ -13,7 +13,7 @@ use super::{Programs, manifest};
 const CROWD: usize = 17;
 /// Longer than any delay of a bootstrap whose conditions hold.
 const BOOTSTRAP_DELAY: Duration = Duration::from_secs(12);
-/// Time after its join at which a pod checks that its seeds list it.
+/// Time after its start from which a pod reports that its seeds omit it.
 const LISTING_DELAY: Duration = Duration::from_secs(40);
 
 /// From 3 pods to 8 and back, no request fails and no write is lost. Pods that are stopped or
@@ -110,11 +110,12 @@ pub(super) fn silent_address(programs: &Programs) -> Result<()> {
     pods.await_members(CROWD as u64, 0)
 }
 
-/// A pod that has joined warns if its seeds don't list it, and the others don't.
+/// A pod that has joined warns if its seeds have never listed it, and the others don't.
 pub(super) fn unlisted_pod(programs: &Programs) -> Result<()> {
     let mut pods = Pods::new(programs, manifest::deployment()?, 4)?;
-    pods.start(0..4)?;
-    pods.seed_name.list(3, false)?;
+    pods.start(0..3)?;
+    pods.spawn_unlisted(3)?;
+    pods.await_ready([3])?;
     sleep(LISTING_DELAY);
     let warning = "could start a second cluster";
     pods.await_log(3, warning)?;

@@ -21,7 +21,9 @@ use super::seed_name::{self, SeedName};
 
 const SECRET: &str = "66ec7d045bd2eb6a2d97a951931b21083947da331ed1e617a704b3bbb9703908";
 /// [`Pods::fill`] writes 8 MB, which take over three minutes at [`SLOW_LINK`].
-const FILL_KEYS: usize = 800;
+const FILL_BATCHES: usize = 16;
+/// Keys per batch. A busy machine could not confirm all at once in time.
+const FILL_KEYS: usize = 50;
 const FILL_VALUE_SIZE: usize = 10_000;
 /// Bytes per second that reach a pod which is kept loading.
 const SLOW_LINK: u32 = 40_000;
@@ -143,18 +145,24 @@ impl Pods {
     /// Starts a pod on each of `hosts`, without waiting for them.
     pub(super) fn spawn(&mut self, hosts: impl IntoIterator<Item = usize>) -> Result<()> {
         for host in hosts {
-            self.starts += 1;
-            let name = match self.variables.contains_key("DD_NODE_DATA") {
-                true => format!("shop-{host}"),
-                // Like random suffixes, these don't sort by age.
-                false => format!("shop-{:02}", self.starts * 37 % 100),
-            };
-            let mut command = self.command(host, &name, &self.programs.service, &self.variables)?;
-            command.stdout(File::options().append(true).open(self.log_file(host))?);
             self.seed_name.list(host, true)?;
-            let process = Process::start(&mut command, Some)?;
-            self.running.insert(host, Pod { name, process });
+            self.spawn_unlisted(host)?;
         }
+        Ok(())
+    }
+
+    /// Starts a pod on `host`, without adding it to the seed's name.
+    pub(super) fn spawn_unlisted(&mut self, host: usize) -> Result<()> {
+        self.starts += 1;
+        let name = match self.variables.contains_key("DD_NODE_DATA") {
+            true => format!("shop-{host}"),
+            // Like random suffixes, these don't sort by age.
+            false => format!("shop-{:02}", self.starts * 37 % 100),
+        };
+        let mut command = self.command(host, &name, &self.programs.service, &self.variables)?;
+        command.stdout(File::options().append(true).open(self.log_file(host))?);
+        let process = Process::start(&mut command, Some)?;
+        self.running.insert(host, Pod { name, process });
         Ok(())
     }
 
@@ -179,9 +187,8 @@ impl Pods {
     /// Gives the cluster enough data to keep a pod with a slow link loading, through a `dd-node`.
     pub(super) fn fill(&self) -> Result<()> {
         let value = "x".repeat(FILL_VALUE_SIZE);
-        self.run_on_server(&format!(
-            "repeat {FILL_KEYS} set fill-{{i}} {value}\nconfirm"
-        ))
+        let batch = |at| format!("repeat {FILL_KEYS} set fill-{at}-{{i}} {value}\nconfirm");
+        self.run_on_server(&Vec::from_iter((0..FILL_BATCHES).map(batch)).join("\n"))
     }
 
     /// Checks that majority calls succeed. The program makes none, so a `dd-node` joins to make

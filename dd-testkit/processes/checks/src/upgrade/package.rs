@@ -11,7 +11,7 @@ use crate::manual::documented_in;
 
 const OPTIONS: &str = "dd-node.toml";
 /// The options that the test cluster sets itself, because its nodes share one machine.
-const MACHINE_OPTIONS: [&str; 10] = [
+const MACHINE_OPTIONS: [&str; 11] = [
     "node",
     "cluster",
     "secret-file",
@@ -22,6 +22,7 @@ const MACHINE_OPTIONS: [&str; 10] = [
     "redis-primary",
     "redis-password-file",
     "status",
+    "metrics",
 ];
 /// The options that an operator has to delete, because the new release refuses them.
 const REMOVED_OPTIONS: [&str; 1] = ["bootstrap-with-all"];
@@ -38,10 +39,9 @@ impl OptionsFile {
         let documented = documented_in(revision, "deploying.md", "node = \"n1\"")?;
         let lines = documented.lines();
         let lines = lines.filter(|line| !MACHINE_OPTIONS.contains(&name(line)));
-        let lines = lines.map(|line| line.replace("[::]:7480", "127.0.0.1:0"));
         let file = Self {
             directory: tempfile::tempdir()?,
-            lines: lines.collect(),
+            lines: lines.map(str::to_owned).collect(),
         };
         file.write()?;
         Ok(file)
