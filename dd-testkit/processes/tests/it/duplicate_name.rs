@@ -22,14 +22,13 @@ const MAX_INITIAL_BYTES: u64 = 500_000;
 fn both_processes_report_it_and_other_nodes_are_undisturbed() -> Result<()> {
     run(|mut settings| {
         settings.secret = Some("a secret");
+        // A refused process dials c once as a member, and would dial it again as a seed.
+        settings.size = Some(2);
         let mut cluster = Cluster::start(settings.clone())?;
-        for at in cluster.all() {
-            cluster.node(at)?.ask("ready")?;
-        }
         let (bytes_before, time_before) = measure(&mut cluster)?;
 
         let mut copy = Cluster::prepare(Settings {
-            seeds: Some(vec![cluster.listen[A]]),
+            seeds: Some(vec![cluster.listen[A], cluster.listen[B]]),
             transcript: Transcript::default(),
             ..settings
         })?;
