@@ -30,6 +30,8 @@ pub(super) struct Seeds {
     checked_at: Option<Time>,
     /// When a new node last connected, which may be one that a seed leads to.
     pub(super) connected_at: Time,
+    /// When a member last connected.
+    pub(super) member_connected_at: Time,
     /// Whether the transport can't tell where its seeds lead.
     pub(super) are_opaque: bool,
     by_address: BTreeMap<String, Seed>,
@@ -112,7 +114,9 @@ impl Swim {
             return Some(Duration::ZERO);
         };
         // The listed nodes may all be restarting, and only our dials can tell them of the cluster.
-        let has_lost_seeds = self.is_missing_from_seeds() && seeds.answering().next().is_none();
+        let has_lost_seeds = self.is_missing_from_seeds() && seeds.answering().next().is_none()
+            // Members that connect and drop us again are running.
+            && checked_at.since(seeds.member_connected_at) >= self.timing.suspect;
         if self.stage == Stage::Searching || has_lost_seeds {
             return Some(MIN_CHECK_INTERVAL);
         }
