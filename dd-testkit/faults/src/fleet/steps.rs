@@ -25,6 +25,8 @@ enum Step {
     StartApart,
     /// Cuts off pods that are loading, and restarts them.
     RestartLoading,
+    /// Scales down to the minimum while most of the pods that stay receive no data.
+    ShrinkBesideLagging,
     /// Kills fewer than half of the pods, and replaces them.
     Kill,
     Restart,
@@ -51,7 +53,7 @@ const ORDERLY: &[Step] = &[
     Step::CutLoading,
     Step::Heal,
 ];
-/// More such steps, in which pods with volumes could take themselves for a cluster.
+/// More such steps, in which new pods could take themselves for a cluster.
 const APART: &[Step] = &[Step::StartApart, Step::RestartLoading];
 const CRASHES: &[Step] = &[Step::Kill, Step::Kill, Step::Restart, Step::KillMany];
 const NETWORK_FAULTS: &[Step] = &[
@@ -72,6 +74,9 @@ impl Fleet {
         let mut kinds = ORDERLY.to_vec();
         if self.manifest.get().has_ordinals {
             kinds.extend(APART);
+        }
+        if self.manifest.get().has_volumes && rng.chance(30) {
+            kinds.push(Step::ShrinkBesideLagging);
         }
         for faults in [CRASHES, NETWORK_FAULTS] {
             if rng.chance(50) {
@@ -123,6 +128,16 @@ impl Fleet {
                 loading
                     .into_iter()
                     .for_each(|it| _ = self.restart(it, load));
+            }
+            Step::ShrinkBesideLagging => {
+                self.scale_to(size.max(5), Load::Fast);
+                self.all_serve_within(20).await;
+                let mut staying = self.running();
+                staying.sort_by_key(|pod| self.pod(*pod).ordinal);
+                self.starve(&staying[1..NODES]);
+                self.wait(5).await;
+                self.scale_to(NODES, load);
+                self.stopped().await;
             }
             Step::Kill => {
                 self.kill(&pods[..rng.range(1, (size - 1) / 2)], linger);

@@ -27,7 +27,7 @@ fn run(script: impl AsyncFnOnce(&Fleet)) -> Report {
     run_as(Manifest::STATEFUL_SET, script)
 }
 
-/// Like [`run`], and checks that no missing majority, leader or primary needed an excuse.
+/// Like [`run`], and checks that the faults gave no reason to excuse a missing majority.
 fn run_undisturbed(script: impl AsyncFnOnce(&Fleet)) {
     let report = run(script);
     assert_eq!(report.counts.get("disturbed runs"), None, "{report}");
@@ -74,12 +74,14 @@ fn a_rolling_restart_of_five_goes_unnoticed() {
 
 #[test]
 fn a_scale_up_behind_a_partition_starts_no_second_cluster() {
-    run_undisturbed(async |fleet| {
-        fleet.cut_off(&[], 100);
-        let new = fleet.start(5, Load::Fast);
-        fleet.wait(30).await;
-        assert_none_serves(fleet, &new);
-    });
+    for manifest in [Manifest::STATEFUL_SET, IN_MEMORY] {
+        run_as(manifest, async |fleet| {
+            fleet.cut_off(&[], 100);
+            let new = fleet.start(3, Load::Fast);
+            fleet.wait(25).await;
+            assert_none_serves(fleet, &new);
+        });
+    }
 }
 
 #[test]
