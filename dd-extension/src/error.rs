@@ -1,10 +1,12 @@
 //! The error type that all other errors of this crate convert into.
 
+mod kind;
+
 use std::error::Error as StdError;
 use std::fmt;
 
 use dd_store::types::TryEditError;
-use dd_store::{TryCountError, TryUpdateError};
+use dd_store::{ErrorKind, TryCountError, TryUpdateError};
 
 type Boxed = Box<dyn StdError + Send + Sync>;
 
@@ -15,7 +17,7 @@ type Boxed = Box<dyn StdError + Send + Sync>;
 /// original error, which [`downcast_ref`](Self::downcast_ref) returns.
 ///
 /// ```
-/// use dd_extension::{BarrierError, Consistency, Error, Key, Store, types::PnCounter};
+/// use dd_extension::{Consistency, Error, ErrorKind, Key, Store, types::PnCounter};
 ///
 /// const HITS: Key<PnCounter> = Key::new("hits");
 ///
@@ -25,8 +27,8 @@ type Boxed = Box<dyn StdError + Send + Sync>;
 ///     Ok(())
 /// }
 ///
-/// fn is_timeout(error: &Error) -> bool {
-///     matches!(error.downcast_ref(), Some(BarrierError::TimedOut { .. }))
+/// fn is_worth_a_retry(error: &Error) -> bool {
+///     error.kind() == ErrorKind::Unavailable
 /// }
 /// ```
 pub struct Error(Boxed);
@@ -36,6 +38,12 @@ impl Error {
     pub fn other(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         let error: Boxed = error.into();
         error.downcast::<Self>().map_or_else(Self, |own| *own)
+    }
+
+    /// Returns whether a retry can help. Errors of a start, of the settings and of your own are
+    /// [`ErrorKind::Other`].
+    pub fn kind(&self) -> ErrorKind {
+        kind::of(&*self.0)
     }
 
     /// Returns the original error if it is an `E`.

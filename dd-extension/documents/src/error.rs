@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crdt_core::{EditError, LoadError};
-use dd_store::StoreError;
+use dd_store::{ErrorKind, StoreError};
 
 /// Maximum number of [unmerged](Unmerged) records with which a document accepts writes.
 ///
@@ -79,7 +79,35 @@ pub enum DocumentError {
     Random(String),
     /// The store is full, stopped or a read replica, or the name is too long for a key.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(StoreError),
+}
+
+impl From<StoreError> for DocumentError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::NotReady => Self::NotReady,
+            error => Self::Store(error),
+        }
+    }
+}
+
+impl DocumentError {
+    /// Returns whether a retry can help.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::NotReady => ErrorKind::Unavailable,
+            Self::Deleted
+            | Self::Invalid(_)
+            | Self::RequestTooLarge { .. }
+            | Self::TooLarge { .. }
+            | Self::Edit(_) => ErrorKind::Invalid,
+            Self::OtherType { .. }
+            | Self::Unreadable(_)
+            | Self::TooManyUnmerged(_)
+            | Self::Random(_) => ErrorKind::Other,
+            Self::Store(error) => error.kind(),
+        }
+    }
 }
 
 /// The advice for a document with unmerged records.

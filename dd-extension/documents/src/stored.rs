@@ -26,6 +26,7 @@ impl Stored<'_> {
     /// Returns the records, unless the document has been deleted.
     pub(crate) fn read(self) -> Result<Snapshot<Records>, DocumentError> {
         let records = self.store.get(self.key)?;
+        // A node that has resumed from its disk would ask devices for edits that its peers have.
         if !self.store.is_ready() {
             return Err(DocumentError::NotReady);
         }

@@ -39,9 +39,8 @@ pub enum Command {
     Together(Vec<Command>),
     /// Prints a key's remaining TTL.
     Deadline(String),
-    /// Sets the idle timeout, in seconds, for keys with a prefix. They expire if they are not
-    /// written for that long. `None` removes the timeout.
-    ExpireIdle(String, Option<u32>),
+    /// Gives a TTL, in seconds, to the keys with a prefix that have none.
+    ExpireAll(String, u32),
     /// Prints the full name of an ephemeral key that this node owns, `<prefix><node>/<suffix>`. The
     /// fields are the prefix and the suffix.
     Own(String, String),
@@ -101,7 +100,7 @@ impl Command {
             | Self::Expire(key, _) => Some(key),
             Self::Together(..)
             | Self::Deadline(..)
-            | Self::ExpireIdle(..)
+            | Self::ExpireAll(..)
             | Self::Own(..)
             | Self::Get(..)
             | Self::Watch(..)
@@ -194,7 +193,10 @@ pub fn parse(line: &str) -> Result<Option<Command>, Unclear> {
         "together" => Command::Together(words.lines()?),
         "expire" => Command::Expire(words.key()?, words.seconds()?),
         "deadline" => Command::Deadline(words.key()?),
-        "expire-idle" => Command::ExpireIdle(words.prefix()?, words.seconds()?),
+        "expire-all" => match (words.prefix()?, words.seconds()?) {
+            (prefix, Some(seconds)) => Command::ExpireAll(prefix, seconds),
+            (_, None) => return Err(words.problem("expected a number of seconds")),
+        },
         "own" => Command::Own(words.prefix()?, words.word("name")?),
         "get" => Command::Get(words.key()?),
         "watch" => Command::Watch(words.key()?),
@@ -380,7 +382,7 @@ mod tests {
         assert!(error("insret cart x").contains("unknown command \"insret\""));
         assert!(error("expire cart soon").contains("(at most 4294967295) or \"never\""));
         assert!(error("expire cart -1").contains("expire cart-42 60"));
-        assert!(error("expire-idle cart-").contains("missing number of seconds"));
+        assert!(error("expire-all cart-").contains("missing number of seconds"));
         assert!(error("own session/").contains("missing name"));
         assert!(error("together").contains("missing write commands"));
         assert!(
@@ -444,8 +446,8 @@ mod tests {
         ] {
             assert_eq!(is(line), Command::Keys(prefix.to_owned()), "{line}");
         }
-        let idle = Command::ExpireIdle("cart-".into(), Some(60));
-        assert_eq!(is("expire-idle cart-* 60"), idle);
+        let all = Command::ExpireAll("cart-".into(), 60);
+        assert_eq!(is("expire-all cart-* 60"), all);
         assert_eq!(is("own session/* web"), is("own session/ web"));
     }
 }

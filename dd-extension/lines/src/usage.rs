@@ -66,9 +66,9 @@ pub const USAGE: [(&str, &str, &str); 33] = [
         "prints a key's remaining TTL in seconds",
     ),
     (
-        "expire-idle",
-        "expire-idle cart- 60",
-        "expires keys with a prefix after this many seconds without a write; `never` disables it",
+        "expire-all",
+        "expire-all cart- 60",
+        "expires the keys with a prefix that have no TTL after this many seconds",
     ),
     (
         "own",

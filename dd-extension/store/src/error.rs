@@ -13,10 +13,32 @@ pub enum StoreError {
          `DistributedData` was dropped: keep that in a `static`, and use the new handle"
     )]
     Stopped,
-    /// The call was made from inside the closure of an update or transaction, which holds a lock.
+    /// The node is loading the data of its peers, after a start or a [reset](crate::Repair). See
+    /// [`Store::ready`](crate::Store::ready).
     #[error(
-        "a store was called from inside an update or transaction closure: fetch what the closure \
-         needs beforehand, or return a value and act on it afterwards"
+        "this node is still loading the data: retry later, or use another node. In Rust, wait for \
+         `Store::ready`"
+    )]
+    NotReady,
+    /// The key has expired here, but this node has not heard from a majority since shortly before.
+    /// Another node may have extended the key, and an update would erase it there too.
+    #[error(
+        "the key has expired on this node, which can't ask a majority whether it was extended: \
+         retry later, use another node, or delete the key first to start over"
+    )]
+    ExpiryUnconfirmed,
+    /// The store runs on a current-thread runtime that nothing has polled for 3 s, so it neither
+    /// sends nor receives changes. Only calls from outside a runtime fail like this.
+    #[error(
+        "the store's current-thread runtime is not running, so its data is outdated: keep a thread \
+         in `block_on`, or use a multi-thread runtime with one worker"
+    )]
+    RuntimeStalled,
+    /// The calling thread holds the store's lock: it is inside the closure of an update or
+    /// transaction, or in a `tracing` subscriber that the store has called.
+    #[error(
+        "a store was called from inside an update or transaction closure, or while it was logging: \
+         fetch what is needed beforehand, or return a value and act on it afterwards"
     )]
     InsideClosure,
     /// A member has reached its [memory limit](crate::StoreConfig::max_memory). Every node stores
@@ -37,19 +59,70 @@ pub enum StoreError {
          data: retry later or use another node"
     )]
     MemoryCeiling,
-    /// An idle timeout applies to a whole key prefix, but only part of one was given, such as the
-    /// [owned keys of one room](crate::OwnedKeys::of_all).
-    #[error(
-        "an idle timeout can only be set for a whole key prefix: pass all keys of the prefix, for \
-         example `OwnedKeys::all`"
-    )]
-    PartOfFamily,
     /// The stored bytes are not a valid payload of the requested type.
     #[error(transparent)]
     Payload(#[from] PayloadError),
     /// The key is invalid, or the value exceeds a limit.
     #[error(transparent)]
-    Update(#[from] UpdateError),
+    Update(UpdateError),
+}
+
+impl StoreError {
+    /// Returns whether a retry can help.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::NotReady | Self::ExpiryUnconfirmed | Self::RuntimeStalled => {
+                ErrorKind::Unavailable
+            }
+            Self::OutOfMemory { .. } | Self::MemoryCeiling => ErrorKind::Full,
+            Self::Stopped => ErrorKind::Stopped,
+            Self::Update(UpdateError::ReadOnly) | Self::InsideClosure | Self::Payload(_) => {
+                ErrorKind::Other
+            }
+            Self::Update(_) => ErrorKind::Invalid,
+        }
+    }
+}
+
+impl From<UpdateError> for StoreError {
+    fn from(error: UpdateError) -> Self {
+        match error {
+            UpdateError::NotReady => Self::NotReady,
+            UpdateError::ExpiryUnconfirmed => Self::ExpiryUnconfirmed,
+            UpdateError::Stopped => Self::Stopped,
+            error => Self::Update(error),
+        }
+    }
+}
+
+/// The category of an error, which says whether a retry can help.
+///
+/// ```
+/// use dd_extension::{Error, ErrorKind};
+///
+/// fn http_status(error: &Error) -> u16 {
+///     match error.kind() {
+///         ErrorKind::Unavailable | ErrorKind::Stopped => 503,
+///         ErrorKind::Full => 507,
+///         ErrorKind::Invalid => 400,
+///         _ => 500,
+///     }
+/// }
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// This node can't answer now, for example because it is loading or reaches no majority. Retry
+    /// later, or on another node. A write whose confirmation has failed still replicates.
+    Unavailable,
+    /// Memory or a budget has run out. A retry only helps once there is room again.
+    Full,
+    /// The call's key, value or argument is refused, and would be on any node.
+    Invalid,
+    /// The store has stopped. Retry on another node.
+    Stopped,
+    /// Anything else, such as a mistake in the program or its settings, or a failed disk.
+    Other,
 }
 
 /// The reason why a [`try_update`](crate::Store::try_update) or a

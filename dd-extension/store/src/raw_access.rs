@@ -18,14 +18,14 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
-    /// inside a store closure.
+    /// Returns a [`StoreError`] if `key` is invalid, the store is loading or has stopped, or this
+    /// is called from inside a store closure.
     pub fn shapes(&self, key: &str) -> Result<Vec<Shape>, StoreError> {
         self.check_key(key.as_bytes())?;
         let key = key.as_bytes();
-        Ok(self
-            .inner
-            .read_values(|values| values.shapes(key).filter_map(Shape::parse).collect()))
+        self.inner.if_loaded(|| {
+            (self.inner).read_values(|values| values.shapes(key).filter_map(Shape::parse).collect())
+        })
     }
 
     /// Returns the untyped tree of the value of `shape` at `key`, in O(1). See
@@ -33,11 +33,12 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
-    /// inside a store closure.
+    /// Returns a [`StoreError`] if `key` is invalid, the store is loading or has stopped, or this
+    /// is called from inside a store closure.
     pub fn tree(&self, key: &str, shape: &Shape) -> Result<Option<Node>, StoreError> {
         self.check_key(key.as_bytes())?;
-        Ok(self.inner.tree(key.as_bytes(), shape))
+        self.inner
+            .if_loaded(|| self.inner.tree(key.as_bytes(), shape))
     }
 
     /// Formats the value of `shape` at `key` as a human-readable string.
@@ -47,8 +48,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
-    /// inside a store closure.
+    /// Returns a [`StoreError`] if `key` is invalid, the store is loading or has stopped, or this
+    /// is called from inside a store closure.
     #[cfg(feature = "status-page")]
     pub fn in_words(&self, key: &str, shape: &Shape) -> Result<Option<String>, StoreError> {
         let tree = self.tree(key, shape)?;

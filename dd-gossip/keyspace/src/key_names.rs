@@ -8,7 +8,7 @@ use crdt_core::kernel::Node;
 /// The shape (type name) that holds a key's expiry record; see
 /// [`expiry_record`](crate::expiry_record).
 pub const DEADLINE: &[u8] = b"deadline";
-/// The key that holds the idle timeout of each key prefix, in milliseconds.
+/// The key under which releases up to 0.1.8 store the idle timeout of each key prefix.
 pub const IDLE: &[u8] = b"\0idle";
 /// A marker key. An expiry record on it signals that the store has keys with deadlines, which makes
 /// nodes track key expiry.

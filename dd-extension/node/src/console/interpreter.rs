@@ -235,12 +235,13 @@ impl Interpreter {
                 return self.write(keys, |store| write_together(store, &commands));
             }
             Command::Deadline(key) => self.deadline(&key)?,
-            Command::ExpireIdle(prefix, seconds) => {
-                let idle_timeout = seconds.map(|seconds| Duration::from_secs(seconds.into()));
-                self.running
-                    .store
-                    .expire_idle(&Keys::<Tags>::of(prefix), idle_timeout)?;
-                "done".to_owned()
+            Command::ExpireAll(prefix, seconds) => {
+                let (keys, ttl) = (
+                    Keys::<Tags>::of(prefix),
+                    Duration::from_secs(seconds.into()),
+                );
+                let count = self.running.store.expire_all(&keys, ttl)?;
+                format!("keys that got a TTL: {count}")
             }
             Command::Own(prefix, rest) => {
                 let keys = Keys::<Tags>::owned_of(prefix);

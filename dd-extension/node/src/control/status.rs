@@ -25,7 +25,6 @@ pub(crate) struct Status {
     pub(crate) primary: Option<Primary>,
     pub(crate) roles: Vec<Role>,
     pub(crate) keys: u64,
-    pub(crate) idle_timeouts: Vec<IdleTimeout>,
     /// The keys that have values of more than one type.
     pub(crate) conflicts: Vec<String>,
     /// The resident memory of the process.
@@ -101,14 +100,6 @@ pub(crate) struct Region {
     pub(crate) lag_ms: Option<f64>,
     pub(crate) source: Option<String>,
     pub(crate) gateway: Option<String>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct IdleTimeout {
-    pub(crate) prefix: String,
-    pub(crate) timeout_ms: f64,
-    pub(crate) oldest_timer_ms: Option<f64>,
 }
 
 /// A role of an application in the cluster.

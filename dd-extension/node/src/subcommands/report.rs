@@ -67,17 +67,6 @@ fn write_cluster(status: &Status, out: &mut String) -> fmt::Result {
 /// Writes the lines about the stored data, and the memory and disk space that it takes.
 fn write_data(status: &Status, out: &mut String) -> fmt::Result {
     writeln!(out, "keys     {}", status.keys)?;
-    for rule in &status.idle_timeouts {
-        let prefix = printable(&rule.prefix);
-        let timeout = format_duration_ms(rule.timeout_ms);
-        writeln!(
-            out,
-            "expiry   keys under \"{prefix}\" after {timeout} without a write"
-        )?;
-        if let Some(oldest) = rule.oldest_timer_ms.map(format_duration_ms) {
-            writeln!(out, "         their oldest timer has run for {oldest}")?;
-        }
-    }
     if let Some((in_use, limit)) = status.memory_in_use_bytes.zip(status.memory_limit_bytes) {
         let (in_use, limit) = (in_use / MB, limit / MB);
         writeln!(out, "memory   {in_use} of {limit} MB in use by stored data")?;
@@ -440,18 +429,6 @@ mod tests {
             alone.contains("\nrole     read replica, not connected to a source\n"),
             "{alone}"
         );
-    }
-
-    #[test]
-    fn idle_timeouts_are_shown() {
-        let rules = json!([
-            { "prefix": "cart/", "timeout_ms": 90_000.0 },
-            { "prefix": "list/", "timeout_ms": 90_000.0, "oldest_timer_ms": 5000.0 },
-        ]);
-        let text = report(&json!({ "node": "a", "idle_timeouts": rules })).unwrap();
-        let line = "\nexpiry   keys under \"cart/\" after 1m 30s without a write\nexpiry";
-        assert!(text.contains(line), "{text}");
-        assert!(text.contains("oldest timer has run for 5s\n"), "{text}");
     }
 
     #[test]

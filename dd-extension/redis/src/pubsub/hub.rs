@@ -10,7 +10,6 @@ use dd_store::Store;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::horizon::ExpiryHorizon;
 use crate::pubsub::channels::Channels;
 use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
 use crate::pubsub::quota::MessageQuota;
@@ -21,7 +20,6 @@ use crate::pubsub::unrelayed::Unrelayed;
 /// The pub/sub state that all clients share.
 pub(crate) struct PubSub {
     store: Store,
-    horizon: Arc<ExpiryHorizon>,
     pub(crate) channels: Arc<Channels>,
     pub(crate) message_quota: MessageQuota,
     pub(crate) unrelayed: Arc<Unrelayed>,
@@ -57,17 +55,11 @@ impl Drop for Task {
 }
 
 impl PubSub {
-    pub(crate) fn new(
-        store: &Store,
-        horizon: &Arc<ExpiryHorizon>,
-        memory: &Memory,
-        enabled_events: EventKinds,
-    ) -> Self {
+    pub(crate) fn new(store: &Store, memory: &Memory, enabled_events: EventKinds) -> Self {
         let unrelayed = Arc::<Unrelayed>::default();
         store.by_bytes().add_reporter(&unrelayed);
         Self {
             store: store.clone(),
-            horizon: Arc::clone(horizon),
             channels: Arc::new(Channels::new(memory.clone())),
             message_quota: MessageQuota::default(),
             unrelayed,
@@ -145,13 +137,7 @@ impl PubSub {
         if !enabled_events.is_any() || !self.channels.has_subscriber(notifications::CHANNELS) {
             tasks.notifier = None;
         } else if tasks.notifier.is_none() {
-            let notifier = Notifier::new(
-                &self.store,
-                &self.channels,
-                &self.events,
-                &self.horizon,
-                enabled_events,
-            );
+            let notifier = Notifier::new(&self.store, &self.channels, &self.events, enabled_events);
             tasks.notifier = Some(Task::spawn(notifier.run()));
         }
     }

@@ -74,11 +74,11 @@ struct Source {
 }
 
 /// The result of one read, and the conditions under which it is still current.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Reading {
     node: Option<Node>,
-    /// The key's change counter before the read. `None` if the read saw an older snapshot because a
-    /// long operation held the replica lock.
+    /// The key's change counter before the read. `None` if the store was loading, or the read saw an
+    /// older snapshot because a long operation held the replica lock.
     version: Option<u64>,
     deadline: Option<u64>,
     /// Whether the key's `deadline` had passed at the time of the read. Adjusting the system clock
@@ -92,7 +92,7 @@ impl Store {
     /// reads as the empty value. See [`Cached`] for the guarantees.
     ///
     /// `decode` runs now, and again in the first [`get`](Cached::get) after the value has changed.
-    /// No lock is held while it runs.
+    /// No lock is held while it runs. You can create the handle while the store is loading.
     ///
     /// ```
     /// # use dd_extension::{Key, Store, StoreError, types::OrSet};
@@ -123,7 +123,8 @@ impl Store {
             version: self.inner.key_versions.of(key.as_bytes()),
         };
         let decode: Arc<Decode<V>> = Arc::new(move |node| decode(T::view(node)));
-        let reading = source.read();
+        // During a load, the first `get` that succeeds reads the value.
+        let reading = source.read().unwrap_or_default();
         Ok(Cached {
             value: decode(reading.node.as_ref().map(Node::as_ref)),
             source,
@@ -181,18 +182,18 @@ impl<V> SharedCached<V> {
             return Ok(read(&cached.value));
         }
         drop(cached);
-        Ok(read(&self.refresh().value))
+        Ok(read(&self.refresh()?.value))
     }
 
     #[cold]
-    fn refresh(&self) -> Arc<Cached<Arc<V>>> {
+    fn refresh(&self) -> Result<Arc<Cached<Arc<V>>>, StoreError> {
         let _refreshing = self.0.refreshing.write();
         let mut cached = self.0.current.load_full();
         if !cached.is_current() {
-            Arc::make_mut(&mut cached).refresh();
+            Arc::make_mut(&mut cached).refresh()?;
             self.0.current.store(Arc::clone(&cached));
         }
-        cached
+        Ok(cached)
     }
 }
 
@@ -214,13 +215,13 @@ impl<V> Cached<V> {
     ///
     /// # Errors
     ///
-    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
-    /// closure.
+    /// Returns a [`StoreError`] if the store is loading or has stopped, or this is called from
+    /// inside a store closure.
     #[inline]
     pub fn get(&mut self) -> Result<&V, StoreError> {
         self.source.store.check()?;
         if !self.is_current() {
-            self.refresh();
+            self.refresh()?;
         }
         Ok(&self.value)
     }
@@ -232,8 +233,8 @@ impl<V> Cached<V> {
     }
 
     #[cold]
-    fn refresh(&mut self) {
-        let reading = self.source.read();
+    fn refresh(&mut self) -> Result<(), StoreError> {
+        let reading = self.source.read()?;
         // Several keys share one change counter, so our value may be unchanged. Decode it again
         // only if it differs.
         if reading.node != self.reading.node {
@@ -241,11 +242,16 @@ impl<V> Cached<V> {
         }
         // Record the new reading last, so that the next `get` decodes again if `decode` panics.
         self.reading = reading;
+        Ok(())
     }
 }
 
 impl Source {
-    fn read(&self) -> Reading {
+    fn read(&self) -> Result<Reading, StoreError> {
+        self.store.inner.if_loaded(|| self.look_up())
+    }
+
+    fn look_up(&self) -> Reading {
         let (store, version) = (&self.store.inner, self.version.load());
         store.look_up(&self.key, self.shape.name(), OnMismatch::Report, |stored| {
             let is_expired = has_passed(stored.deadline);

@@ -7,7 +7,7 @@ use dd_cluster::listed;
 use dd_gossip::{Budget, NodeId, Reservation, StockState};
 
 use crate::api::Store;
-use crate::error::StoreError;
+use crate::error::{ErrorKind, StoreError};
 use crate::state::departure::OpenPermit;
 use crate::state::leases::{SharedLease, SpendError};
 
@@ -176,6 +176,19 @@ pub enum ReserveError {
 }
 
 impl ReserveError {
+    /// Returns whether a retry can help.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::SoldOut { .. } | Self::WrittenOff { .. } => ErrorKind::Full,
+            Self::Contended
+            | Self::Unreachable { .. }
+            | Self::Counting
+            | Self::Uncounted
+            | Self::CutOff => ErrorKind::Unavailable,
+            Self::Store(error) => error.kind(),
+        }
+    }
+
     /// Returns the error for a stock that was not on sale, and is now in `state`.
     pub(super) fn closed(state: StockState) -> Self {
         match state {

@@ -14,10 +14,10 @@ use std::time::Duration;
 use crdt_core::{OrSet, Timestamp};
 use dd_gossip::UpdateError;
 
-use crate::api::{Store, reentrancy};
+use crate::api::Store;
 use crate::error::StoreError;
 use crate::key::{Key, Keys, OwnedKeys};
-use crate::state::Inner;
+use crate::state::{Inner, reentrancy};
 
 pub use changes::{PresenceChange, PresenceChanges};
 

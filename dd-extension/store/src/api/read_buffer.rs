@@ -9,6 +9,7 @@ use std::cell::Cell;
 use crdt_core::Crdt;
 use crdt_core::kernel::{NodeBuffer, NodeRef};
 
+use crate::error::StoreError;
 use crate::state::Inner;
 use crate::state::reads::OnMismatch;
 
@@ -31,7 +32,7 @@ pub(super) fn read<T: Crdt, R>(
     store: &Inner,
     key: &[u8],
     read: impl FnOnce(T::View<'_>) -> R,
-) -> R {
+) -> Result<R, StoreError> {
     // The thread-local is empty inside the closure of another read, and gone if a destructor reads
     // while the thread exits.
     let kept = BUFFER.try_with(Cell::take).ok().flatten();
@@ -41,7 +42,7 @@ pub(super) fn read<T: Crdt, R>(
         buffer.shape.clear();
         T::shape(&mut buffer.shape);
     }
-    let result = read(T::view(buffer.copy(store, key)));
+    let result = buffer.copy(store, key).map(|node| read(T::view(node)));
     buffer.node.release();
     BUFFER.try_with(|kept| kept.set(Some(buffer))).unwrap_or(());
     result
@@ -49,13 +50,12 @@ pub(super) fn read<T: Crdt, R>(
 
 impl ReadBuffer {
     /// Copies the value at `key`. This is not generic, so it is only compiled once.
-    fn copy(&mut self, store: &Inner, key: &[u8]) -> Option<NodeRef<'_>> {
-        let buffer = &mut self.node;
-        store.look_up(
-            key,
-            self.shape.as_bytes(),
-            OnMismatch::Report,
-            move |stored| stored.visible().map(move |node| buffer.copy(node)),
-        )
+    fn copy(&mut self, store: &Inner, key: &[u8]) -> Result<Option<NodeRef<'_>>, StoreError> {
+        let (shape, buffer) = (self.shape.as_bytes(), &mut self.node);
+        store.if_loaded(move || {
+            store.look_up(key, shape, OnMismatch::Report, move |stored| {
+                stored.visible().map(move |node| buffer.copy(node))
+            })
+        })
     }
 }

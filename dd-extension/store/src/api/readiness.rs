@@ -9,8 +9,9 @@ impl Store {
     /// Waits for the initial catch-up, after which this node has all the data of the first peer
     /// that responded.
     ///
-    /// The store can be read before that. A new node refuses writes until then. There is no built-in timeout, so wrap the call
-    /// in your own. Cancel-safe.
+    /// Until then, reads and writes fail with [`StoreError::NotReady`], unless the node has resumed
+    /// from a complete data directory. There is no built-in timeout, so wrap the call in your own.
+    /// Cancel-safe.
     ///
     /// When this returns depends on the other members that the node knew when the store started:
     ///
@@ -54,12 +55,12 @@ impl Store {
         }
     }
 
-    /// Returns true if [`ready`](Self::ready) would not wait.
+    /// Returns true if [`ready`](Self::ready) would not wait, and the store's runtime is running.
     ///
     /// Answer a readiness probe from [`readiness`](Self::readiness) instead, which also waits for
     /// the node's vote.
     pub fn is_ready(&self) -> bool {
-        self.inner.lifecycle.readiness.borrow().serves()
+        self.inner.lifecycle.readiness.borrow().serves() && !self.inner.is_unpolled()
     }
 
     /// Returns the state that a readiness probe should report. This never blocks.

@@ -13,7 +13,8 @@ impl Store {
     /// Subscribes to `key`. The subscription yields the current value, and then its changes.
     ///
     /// It always delivers the newest value and may skip intermediate ones. Changes are coalesced if
-    /// they arrive between polls, or together in one frame or transaction.
+    /// they arrive between polls, or together in one frame or transaction. While the store is
+    /// loading, it delivers nothing.
     ///
     /// # Errors
     ///

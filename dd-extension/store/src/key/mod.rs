@@ -145,9 +145,8 @@ impl<'de, T> Deserialize<'de> for Key<T> {
 /// As with [`Key`], the caller chooses the type. Use a different prefix for a different payload
 /// type.
 ///
-/// Keys are 1 to 1024 bytes long, including the prefix. A prefix that is [owned](OwnedKeys) or has
-/// an [idle timeout](crate::Store::expire_idle) must be 1 to 255 bytes long
-/// ([`MAX_FAMILY`](crate::MAX_FAMILY)), and a store can have at most 256 prefixes of each kind.
+/// Keys are 1 to 1024 bytes long, including the prefix. A prefix that is [owned](OwnedKeys) must
+/// be 1 to 255 bytes long ([`MAX_FAMILY`](crate::MAX_FAMILY)), and a store can have at most 256.
 ///
 /// ```
 /// use dd_extension::{Keys, types::OrSet};

@@ -10,11 +10,10 @@
 //!   writes fast. Once no waiter has had its turn for [`MAX_OVERTAKING`], it lets one go first.
 //! * **Waits that can be given up,** so that a reader can switch to a snapshot.
 //!
-//! A panic does not poison the lock. Each hold is a `tracing` span at the level `TRACE`, with the
-//! target `dd_extension::lock`, which `cargo xtask experiment stalls` measures.
+//! A panic does not poison the lock. With the feature `lock-spans`, each hold is a `tracing` span
+//! with the target `dd_extension::lock`, which `cargo xtask experiment stalls` measures.
 
 use std::ops::{Deref, DerefMut};
-use std::panic::Location;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{
     PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError, TryLockResult,
@@ -22,8 +21,7 @@ use std::sync::{
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use tracing::level_filters::LevelFilter;
-use tracing::span::EnteredSpan;
+use crate::state::reentrancy::ThreadMark;
 
 /// How long writers may overtake all waiting threads. Letting one go first leaves the lock idle
 /// while that thread wakes up, so this is several times as long as a wakeup.
@@ -46,6 +44,8 @@ pub struct Lock<T> {
     blocked: Queue,
     /// The threads whose wait can be given up. They can't compete with those in `blocked`.
     polling: Queue,
+    /// Whether a writer's thread must not call a store.
+    marks_writers: bool,
 }
 
 pub(crate) type ReadGuard<'a, T> = Guard<RwLockReadGuard<'a, T>>;
@@ -53,8 +53,9 @@ pub(crate) type WriteGuard<'a, T> = Guard<RwLockWriteGuard<'a, T>>;
 
 /// A hold of a [`Lock`].
 pub struct Guard<G> {
-    /// Boxed to keep the guard small.
-    span: Option<Box<EnteredSpan>>,
+    #[cfg(feature = "lock-spans")]
+    span: tracing::span::EnteredSpan,
+    _mark: Option<ThreadMark>,
     held: G,
 }
 
@@ -73,6 +74,22 @@ impl<T> Lock<T> {
             value: RwLock::new(value),
             blocked: Queue::new(),
             polling: Queue::new(),
+            marks_writers: false,
+        }
+    }
+
+    /// Makes store calls [fail](super::reentrancy) on a thread that holds this lock for writing.
+    pub(crate) fn marking_writers(mut self) -> Self {
+        self.marks_writers = true;
+        self
+    }
+
+    #[inline]
+    #[track_caller]
+    fn write_guard<'a>(&self, held: RwLockWriteGuard<'a, T>) -> WriteGuard<'a, T> {
+        Guard {
+            _mark: self.marks_writers.then(ThreadMark::new),
+            ..Guard::new(held)
         }
     }
 
@@ -86,7 +103,7 @@ impl<T> Lock<T> {
     #[inline]
     #[track_caller]
     pub fn write(&self) -> WriteGuard<'_, T> {
-        Guard::new(match acquired(self.value.try_write()) {
+        self.write_guard(match acquired(self.value.try_write()) {
             Some(held) if self.blocked.is_empty() && self.polling.is_empty() => held,
             attempt => self.wait_to_write(attempt),
         })
@@ -101,7 +118,7 @@ impl<T> Lock<T> {
     /// Locks for writing, unless another thread holds the lock.
     #[track_caller]
     pub fn try_write(&self) -> Option<WriteGuard<'_, T>> {
-        Some(Guard::new(acquired(self.value.try_write())?))
+        Some(self.write_guard(acquired(self.value.try_write())?))
     }
 
     /// Locks for reading, unless `alternative` returns something first.
@@ -122,7 +139,7 @@ impl<T> Lock<T> {
             .polling
             .poll(|| self.value.try_write(), gives_up)
             .ok()?;
-        Some(Guard::new(held))
+        Some(self.write_guard(held))
     }
 
     #[cold]
@@ -234,25 +251,28 @@ impl<G> Guard<G> {
     #[inline]
     #[track_caller]
     fn new(held: G) -> Self {
-        let span = match LevelFilter::current() == LevelFilter::TRACE {
-            true => Some(enter_span(Location::caller())),
-            false => None,
-        };
-        Self { span, held }
+        Self {
+            #[cfg(feature = "lock-spans")]
+            span: enter_span(std::panic::Location::caller()),
+            _mark: None,
+            held,
+        }
     }
 }
 
-#[cold]
-fn enter_span(caller: &Location<'_>) -> Box<EnteredSpan> {
+#[cfg(feature = "lock-spans")]
+fn enter_span(caller: &std::panic::Location<'_>) -> tracing::span::EnteredSpan {
     let (file, line) = (caller.file(), caller.line());
-    Box::new(tracing::trace_span!(target: "dd_extension::lock", "hold", file, line).entered())
+    tracing::trace_span!(target: "dd_extension::lock", "hold", file, line).entered()
 }
 
 impl<'a, T> WriteGuard<'a, T> {
     /// Admits readers, but no writer.
     pub(crate) fn downgrade(self) -> ReadGuard<'a, T> {
         Guard {
+            #[cfg(feature = "lock-spans")]
             span: self.span,
+            _mark: None,
             held: RwLockWriteGuard::downgrade(self.held),
         }
     }

@@ -27,6 +27,8 @@ pub enum Readiness {
     Ready,
     /// Most members [refuse this node's data](crate::ProblemKind::ForeignData).
     Outvoted,
+    /// Nothing polls the store's [current-thread runtime](crate::StoreError::RuntimeStalled).
+    RuntimeStalled,
     /// The store has stopped.
     Stopped,
 }
@@ -53,6 +55,7 @@ impl fmt::Display for Readiness {
             }
             Self::Ready => "the store has caught up",
             Self::Outvoted => "most members refuse this node's data: see its status for the remedy",
+            Self::RuntimeStalled => "the store's current-thread runtime is not running",
             Self::Stopped => "the store was stopped",
         })
     }

@@ -1,17 +1,13 @@
 //! Write errors, and validation of user-supplied keys and key prefixes.
 
-use std::time::Duration;
-
 use crdt_core::kernel::EditError;
 use dd_gossip_keyspace::key_names::is_reserved;
 
 use crate::config::MAX_KEY;
 
-/// Maximum length in bytes of a prefix for owned keys or idle timeouts. The minimum is one byte.
+/// Maximum length in bytes of a prefix for owned keys. The minimum is one byte.
 #[doc(alias = "key prefix")]
 pub const MAX_FAMILY: usize = 255;
-/// Minimum idle timeout: one second, which is how often expiry is checked.
-pub const MIN_IDLE: Duration = Duration::from_secs(1);
 
 /// The reason why an update or a key was rejected. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,26 +19,26 @@ pub enum UpdateError {
     /// The key starts with a zero byte. Such keys are reserved for the store.
     #[error("keys that start with a zero byte are reserved for the store")]
     Reserved,
-    /// The prefix for owned keys or an idle timeout is empty or longer than 255 bytes
-    /// ([`MAX_FAMILY`]). Contains its length.
+    /// The prefix for owned keys is empty or longer than 255 bytes ([`MAX_FAMILY`]). Contains its
+    /// length.
     #[error(
-        "invalid key prefix length {0}: a prefix for owned keys or an idle timeout must be 1 to {MAX_FAMILY} bytes"
+        "invalid key prefix length {0}: a prefix for owned keys must be 1 to {MAX_FAMILY} bytes"
     )]
     Family(usize),
-    /// The limit on prefixes of this kind is reached: [`MAX_FAMILIES`](crate::MAX_FAMILIES) for
-    /// owned keys, [`MAX_IDLE_FAMILIES`](crate::MAX_IDLE_FAMILIES) for idle timeouts. Contains the
+    /// There are already [`MAX_FAMILIES`](crate::MAX_FAMILIES) prefixes for owned keys. Contains the
     /// current count.
-    #[error("too many key prefixes: {0} of this kind already exist; reuse one of them")]
+    #[error("too many prefixes for owned keys: {0} already exist; reuse one of them")]
     TooManyFamilies(usize),
-    /// The idle timeout is below one second ([`MIN_IDLE`]), so writes would expire immediately.
-    #[error("idle timeout {0:?} is too short: the minimum is {MIN_IDLE:?}")]
-    Idle(Duration),
-    /// This node is not a member: it is a read replica, or a new node that is not ready yet.
-    #[error(
-        "this node is a read replica, or a new node that is still loading the data; write to a \
-         member of the cluster, or wait until this node is ready"
-    )]
+    /// This node is a read replica.
+    #[error("this node is a read replica: write to a member of the cluster")]
     ReadOnly,
+    /// This node is a candidate that has not become a member yet.
+    #[error("this node is still loading the data: retry later, or use another node")]
+    NotReady,
+    /// The key has expired here, but another node may have extended it. See
+    /// [`Replica::renew_horizon`](crate::Replica::renew_horizon).
+    #[error("the key has expired on this node, which can't tell whether another has extended it")]
+    ExpiryUnconfirmed,
     /// The store that runs this replica has stopped. The replica itself never returns this.
     #[error("the store was stopped")]
     Stopped,

@@ -50,6 +50,22 @@ impl ByDeadline {
         }
     }
 
+    /// Returns the earliest deadline that is later than `wall`.
+    pub(super) fn first_after(&self, wall: u64) -> Option<u64> {
+        if self.first_deadline()? > wall {
+            return self.first_deadline();
+        }
+        // No key is empty, so this precedes all entries with a later deadline.
+        let bound = (wall.checked_add(1)?, Name::new(b""));
+        let plain = self.plain.keys_after(Some(&bound)).next();
+        let chunks = &self.packed.chunks;
+        let before = chunks.range(..&bound).next_back();
+        let candidates = before.into_iter().chain(chunks.range(&bound..));
+        let entries = candidates.flat_map(|(_, chunk)| chunk.entries());
+        let packed = entries.map(|it| it.at).find(|at| *at > wall);
+        plain.map(|(at, _)| *at).into_iter().chain(packed).min()
+    }
+
     /// Returns the earliest deadline with its key, if it is no later than `wall`.
     pub(super) fn first_due(&self, wall: u64) -> Option<(u64, Name)> {
         let plain = self.plain.first().filter(|(at, _)| *at <= wall).cloned();
@@ -248,6 +264,8 @@ mod tests {
     }
 
     fn assert_due(set: &ByDeadline, model: &Model, wall: u64) {
+        let later = model.iter().map(|(at, _)| *at).find(|at| *at > wall);
+        assert_eq!(set.first_after(wall), later);
         let due = model.iter().filter(|(at, _)| *at <= wall);
         assert_eq!(set.first_due(wall).as_ref(), due.clone().next());
         let mut expected: Vec<_> = due.map(|(_, key)| key.clone()).collect();

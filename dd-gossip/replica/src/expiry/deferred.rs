@@ -1,10 +1,9 @@
 //! The key prefixes that an application registers while its node is a candidate.
 //!
-//! Programs register owned keys and idle timeouts right after the start. A candidate must create no
-//! event, so it stores them once it is a member, before it becomes ready.
+//! Programs register owned keys right after the start. A candidate must create no event,
+//! so it stores them once it is a member, before it becomes ready.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use crdt_core::Name;
 use dd_gossip_types::Time;
@@ -12,13 +11,11 @@ use dd_gossip_types::Time;
 use crate::core::Core;
 use crate::core::update_error::{UpdateError, check_prefix};
 use crate::expiry::Expiry;
-use crate::expiry::idle_timeouts::MAX_IDLE_FAMILIES;
 use crate::expiry::owned::MAX_FAMILIES;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Deferred {
     owned: BTreeSet<Name>,
-    idle_timeouts: BTreeMap<Name, Option<Duration>>,
 }
 
 impl Deferred {
@@ -26,18 +23,6 @@ impl Deferred {
         let others = self.owned.len() - usize::from(self.owned.contains(prefix));
         check_prefix(prefix, others, MAX_FAMILIES)?;
         self.owned.insert(Name::new(prefix));
-        Ok(())
-    }
-
-    pub(super) fn expire_idle(
-        &mut self,
-        prefix: &[u8],
-        timeout: Option<Duration>,
-    ) -> Result<(), UpdateError> {
-        let timeouts = &mut self.idle_timeouts;
-        let others = timeouts.len() - usize::from(timeouts.contains_key(prefix));
-        check_prefix(prefix, others, MAX_IDLE_FAMILIES)?;
-        timeouts.insert(Name::new(prefix), timeout);
         Ok(())
     }
 }
@@ -50,12 +35,6 @@ impl Expiry {
         for prefix in deferred.owned {
             if let Err(error) = self.own(core, now, &prefix) {
                 tracing::error!(?prefix, %error, "failed to register an owned key prefix");
-            }
-        }
-        let wall = self.clock().wall(now).unwrap_or_default();
-        for (prefix, timeout) in deferred.idle_timeouts {
-            if let Err(error) = self.expire_idle(core, now, wall, &prefix, timeout) {
-                tracing::error!(?prefix, %error, "failed to set an idle timeout");
             }
         }
         self.delete_stale_owned_keys(core, now);

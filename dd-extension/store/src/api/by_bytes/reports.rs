@@ -147,7 +147,7 @@ impl ByteStore {
     ///
     /// Returns a [`StoreError`] if the store is stopped.
     pub fn disk(&self) -> Result<Option<DiskStatus>, StoreError> {
-        self.0.check()?;
+        self.0.check_started()?;
         let store = &self.0.inner;
         Ok(DiskStatus::of(store, &store.replica.blocking_read()))
     }
