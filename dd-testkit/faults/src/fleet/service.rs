@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dd_primary::{FencingToken, Role};
 use dd_store::types::{LwwRegister, PnCounter};
-use dd_store::{Budgets, Consistency, Keys, OwnedKeys, SpendError, Store, StoreError, UpdateError};
+use dd_store::{Budgets, Consistency, Keys, OwnedKeys, SpendError, Store, StoreError};
 use tokio::time::{sleep, timeout};
 
 use super::pods::Pod;
@@ -20,8 +20,6 @@ const BALLAST: Keys<LwwRegister<String>> = Keys::with_prefix("ballast/");
 const BALLAST_KEYS: u64 = 300;
 const SESSIONS: Keys<LwwRegister<u64>> = Keys::with_prefix("sessions/");
 const SESSION_TTL: Duration = Duration::from_secs(3);
-const VISITS: Keys<LwwRegister<u64>> = Keys::with_prefix("visits/");
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const ONLINE: OwnedKeys<PnCounter> = Keys::owned("online/");
 /// Each job may run once, in a window that outlasts the run.
 pub(super) const JOBS: Budgets = Budgets::every(Duration::from_secs(1 << 32), 1, "jobs/");
@@ -100,10 +98,8 @@ impl Fleet {
     pub(super) async fn serve(&self, pod: &Pod, store: &Store) {
         // Programs do this right after the start, and some even write before they are ready.
         let online = store.own(&ONLINE, "pod").expect("the prefix is valid");
-        let idle = store.expire_idle(&VISITS, Some(IDLE_TIMEOUT));
-        idle.expect("the prefix is valid");
         match self.write(pod, store) {
-            Ok(_) | Err(StoreError::Update(UpdateError::ReadOnly)) => {}
+            Ok(_) | Err(StoreError::NotReady) => {}
             Err(error) => panic!("an early write failed: {error}"),
         }
         store.ready().await.expect("the store is running");
@@ -140,7 +136,6 @@ impl Fleet {
     async fn handle_request(&self, pod: &Pod, store: &Store) {
         let (began, user) = (self.now(), self.rng.borrow_mut().below(20) as u64);
         let written = (store.update_with_ttl(&SESSIONS.key(user), SESSION_TTL, |it| it.set(&user)))
-            .and(store.update(&VISITS.key(user), |it| it.set(&user)))
             .and(self.write(pod, store));
         let count = written.expect("a pod that has served accepts writes");
         let confirmed = store.confirmed(Consistency::majority()).await;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use dd_fault_test::{Scenario, Script};
 use dd_host::inherit;
 use dd_store::types::PnCounter;
-use dd_store::{Consistency, Keys, Member, MemberState, ProblemKind};
+use dd_store::{Consistency, Key, Member, MemberState, ProblemKind, Store};
 
-const CARTS: Keys<PnCounter> = Keys::with_prefix("cart/");
+const CART: Key<PnCounter> = Key::new("cart");
 
 async fn restart(cluster: &mut Script, nodes: &[usize]) {
     for &node in nodes {
@@ -24,6 +24,25 @@ async fn member(cluster: &Script, node: usize) -> Member {
         .expect("the store is running")
         .members
         .swap_remove(node)
+}
+
+/// Writes a cart that expires after 15 s.
+async fn fill_cart(cluster: &Script) {
+    let ttl = Duration::from_secs(15);
+    let write = async |store: &Store| store.update_with_ttl(&CART, ttl, |items| items.add(1));
+    cluster.with_store(0, write).await.unwrap();
+}
+
+/// Returns whether node 2 may return, and what node 0 still stores of the expired cart. Node 2 may
+/// have extended that.
+async fn removal(cluster: &Script) -> (bool, i128) {
+    let stored = async |store: &Store| {
+        let snapshot = store.by_bytes().view();
+        let key = CART.as_str().as_bytes();
+        snapshot.values(0).view::<PnCounter>(key).value()
+    };
+    let items = cluster.with_store(0, stored).await;
+    (member(cluster, 2).await.may_return, items)
 }
 
 #[test]
@@ -72,16 +91,7 @@ fn a_cut_off_member_of_four_is_removed_and_returns_with_its_writes() {
 fn a_removal_ends_although_no_process_outlasts_its_grace_period() {
     let scenario = Scenario::new(3).grace_period(Duration::from_secs(150));
     scenario.run(async |cluster| {
-        let cart = CARTS.key("ann");
-        let write = cluster.with_store(0, async |store| {
-            store.expire_idle(&CARTS, Some(Duration::from_secs(15)))?;
-            store.update(&cart, |items| items.add(1))
-        });
-        write.await.unwrap();
-        let state = async |cluster: &Script| {
-            let read = cluster.with_store(0, async |store| store.read(&cart, |it| it.value()));
-            (member(cluster, 2).await.may_return, read.await.unwrap())
-        };
+        fill_cart(cluster).await;
         cluster.settle().await;
         cluster.crash(2);
         cluster.wait(12).await;
@@ -96,9 +106,9 @@ fn a_removal_ends_although_no_process_outlasts_its_grace_period() {
         cluster.wait(50).await;
         restart(cluster, &[0, 1]).await;
         cluster.wait(20).await;
-        assert_eq!(state(cluster).await, (true, 1));
+        assert_eq!(removal(cluster).await, (true, 1));
         cluster.wait(35).await;
-        assert_eq!(state(cluster).await, (false, 0));
+        assert_eq!(removal(cluster).await, (false, 0));
     });
 }
 
@@ -106,12 +116,7 @@ fn a_removal_ends_although_no_process_outlasts_its_grace_period() {
 fn a_removal_ends_although_every_node_restarts_empty() {
     let scenario = Scenario::new(3).grace_period(Duration::from_secs(100));
     scenario.run(async |cluster| {
-        let cart = CARTS.key("ann");
-        let write = cluster.with_store(0, async |store| {
-            store.expire_idle(&CARTS, Some(Duration::from_secs(15)))?;
-            store.update(&cart, |items| items.add(1))
-        });
-        write.await.unwrap();
+        fill_cart(cluster).await;
         cluster.settle().await;
         cluster.crash(2);
         cluster.start(3);
@@ -125,9 +130,7 @@ fn a_removal_ends_although_every_node_restarts_empty() {
         }
         for (seconds, expected) in [(20, (true, 1)), (15, (false, 0))] {
             cluster.wait(seconds).await;
-            let read = cluster.with_store(0, async |store| store.read(&cart, |it| it.value()));
-            let items = read.await.unwrap();
-            assert_eq!((member(cluster, 2).await.may_return, items), expected);
+            assert_eq!(removal(cluster).await, expected);
         }
     });
 }

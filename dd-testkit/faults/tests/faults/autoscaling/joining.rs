@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use dd_fault_test::Load;
 use dd_store::types::PnCounter;
-use dd_store::{Key, StoreError, UpdateError};
+use dd_store::{Key, Keys, OwnedKeys, StoreError};
 
 use super::{assert_none_serves, grow_to, run, run_undisturbed, start_loading, start_waiting};
 
 const HITS: Key<PnCounter> = Key::new("hits");
+const LATE: OwnedKeys<PnCounter> = Keys::owned("late/");
 
 #[test]
 fn pods_that_end_while_they_load_leave_nothing_behind() {
@@ -32,18 +33,24 @@ fn a_loading_pod_refuses_writes_and_registers_its_prefixes_later() {
     run_undisturbed(1, async |fleet| {
         let new = start_loading(fleet, 1).await[0];
         let write = async |store: &dd_store::Store| store.update(&HITS, |it| it.add(1));
-        let refusal = Err(StoreError::Update(UpdateError::ReadOnly));
+        let refusal = Err(StoreError::NotReady);
         assert_eq!(fleet.with_store(new, write).await, refusal);
-        let timeout = Duration::from_secs(77);
-        let keys = dd_store::Keys::<PnCounter>::with_prefix("late/");
-        let register = async |store: &dd_store::Store| store.expire_idle(&keys, Some(timeout));
-        fleet.with_store(new, register).await.unwrap();
+        let register = async |store: &dd_store::Store| store.own(&LATE, "pod");
+        let key = fleet.with_store(new, register).await.unwrap();
 
         assert!(fleet.all_serve_within(30).await);
         assert_eq!(fleet.with_store(new, write).await, Ok(()));
-        fleet.wait(1).await;
-        let status = fleet.with_store(0, async |it| it.status().unwrap()).await;
-        assert!(status.idle_timeouts.iter().any(|(_, it)| *it == timeout));
+        let write = async |store: &dd_store::Store| store.update(&key, |it| it.add(1));
+        fleet.with_store(new, write).await.unwrap();
+        // Only a registered prefix makes the key end with its owner.
+        let exists = async || {
+            fleet
+                .with_store(0, async |it| it.get(&key).unwrap().exists())
+                .await
+        };
+        assert!(fleet.within(1, exists).await);
+        fleet.kill(&[new], 0);
+        assert!(fleet.within(120, async || !exists().await).await);
     });
 }
 

@@ -7,7 +7,7 @@ use crdt_core::Name;
 use crdt_core::kernel::DotStore;
 use dd_gossip::{Member, MemberState, Replica, Time};
 
-use crate::sim::machines::clients::{CART, Key, ONLINE, shown};
+use crate::sim::machines::clients::{Key, ONLINE, shown};
 use crate::sim::machines::history::Command;
 use crate::sim::machines::machine::StartRole;
 use crate::sim::machines::world::{DAY, World};
@@ -118,13 +118,12 @@ impl World {
 
     /// Checks that every node has the values that clients expect.
     fn check_writes(&self) -> Result<(), String> {
-        let any_member_absent = self.any_member_absent();
         for (at, machine) in self.machines.iter().enumerate() {
             let (wall, Some(replica)) = (self.wall(at), machine.replica()) else {
                 continue;
             };
             for (name, key) in self.clients.keys() {
-                let Some([due, possible]) = key.expected(name, self.now, any_member_absent) else {
+                let Some([due, possible]) = key.expected(self.now) else {
                     continue;
                 };
                 let (node, shown) = (replica.node(), shown(replica, wall, name));
@@ -191,9 +190,6 @@ impl World {
             }
             for (name, key) in state.root().children().iter() {
                 let text = String::from_utf8_lossy(name);
-                if text.starts_with(CART) {
-                    return Err(format!("{node} still has the idle key {text}"));
-                }
                 let is_reserved = dd_gossip::is_reserved(name);
                 if !is_reserved && key.children().get(EXPIRY_SHAPE).is_some() {
                     return Err(format!("{node} still has an expiry record for {text}"));

@@ -15,9 +15,6 @@ use crate::sim::op::checked_write;
 
 pub(super) type Set = OrSet<u64>;
 
-/// Prefix of keys that have an idle timeout.
-pub(super) const CART: &str = "cart-";
-pub(super) const IDLE: Duration = Duration::from_secs(15);
 const COUNT: &str = "count-";
 /// Prefix of owned keys, which are deleted when their node goes away. Each node owns one.
 pub(super) const ONLINE: &[u8] = b"online-";
@@ -28,8 +25,8 @@ const SLACK: Duration = Duration::from_secs(5);
 pub(super) struct Clients {
     keys: BTreeMap<String, Key>,
     writes: u64,
-    /// The event that set the first TTL on any key. A node that has not seen this event assumes
-    /// that no key expires.
+    /// The event that wrote the first expiry record of any key. A node that has not seen this event
+    /// assumes that no key expires.
     first_expiry: Option<Dot>,
     /// For each node, when it first executed a command while all other members were down or paused.
     pub(super) first_lone_command: BTreeMap<usize, Time>,
@@ -60,9 +57,6 @@ struct Write {
     number: u64,
     /// The nodes on which this write has been observed.
     seen_at: BTreeSet<usize>,
-    /// When the key was last written through a node in `seen_at`. If the key has an idle timeout,
-    /// this write's timer restarts at that time.
-    kept: Time,
     is_deleted: bool,
     /// Whether this write must be present until the key expires.
     counts: bool,
@@ -85,27 +79,14 @@ impl Key {
 
     /// Returns the writes that the key must contain and the writes that it may contain, as sets of
     /// write numbers. Returns `None` if the model cannot predict the value.
-    pub(super) fn expected(
-        &self,
-        name: &str,
-        now: Time,
-        any_member_absent: bool,
-    ) -> Option<[BTreeSet<u64>; 2]> {
-        let last = self.writes.iter().map(|write| write.kept).max()?;
-        let (is_live, mut is_over) = match self.expires_at() {
+    pub(super) fn expected(&self, now: Time) -> Option<[BTreeSet<u64>; 2]> {
+        let (is_live, is_over) = match self.expires_at() {
             Some(expires_at) => (now + SLACK < expires_at, expires_at + SLACK < now),
             None => (true, false),
         };
-        let is_cart = name.starts_with(CART);
-        // Only expect an idle key to expire if all members are present, because an absent member
-        // may still be renewing it.
-        is_over |= is_cart && !any_member_absent && now.since(last) > IDLE + SLACK * 6;
         let stands = |write: &&Write| !write.is_deleted && !is_over;
-        let is_due = |write: &&Write| {
-            write.counts && is_live && (!is_cart || now.since(write.kept) + SLACK < IDLE)
-        };
         let all = self.writes.iter().filter(stands);
-        let due = all.clone().filter(is_due);
+        let due = all.clone().filter(|write| write.counts && is_live);
         let numbers = [
             due.map(|w| w.number).collect(),
             all.map(|w| w.number).collect(),
@@ -187,7 +168,6 @@ impl World {
         // Read with a wall clock of 0 to include expired values.
         let stored = shown(&store.replica, 0, &name);
         let key = name.as_bytes();
-        let has_end = store.replica.deadline(key).is_some();
         let expires_at = |duration: u64| wall + duration * 1000;
         let run = |tx: &mut Transaction<'_>| {
             match command {
@@ -244,7 +224,7 @@ impl World {
         let says = match command {
             Replace(_, duration) => Some(duration),
             Expire(_, duration) if !before.is_empty() => Some(Some(duration)),
-            Persist(_) if !before.is_empty() && has_end => Some(None),
+            Persist(_) if !before.is_empty() => Some(None),
             Add(_) | Count(_) if begins => Some(None),
             _ => None,
         };
@@ -266,7 +246,7 @@ impl World {
                     .iter()
                     .any(|other| !process.wires.contains_key(other))
             };
-            if duration.is_some() {
+            if !begins || duration.is_some() {
                 self.clients.first_expiry.get_or_insert(dot);
             }
             let first = self.clients.first_expiry;
@@ -297,10 +277,6 @@ impl World {
             }
             // Use `seen_at`, which includes this node even if it has since lost the write.
             let is_seen = write.seen_at.contains(&at);
-            if writes && is_seen {
-                write.counts &= !name.starts_with(CART) || now.since(write.kept) + SLACK < IDLE;
-                write.kept = now;
-            }
             write.counts &= before.contains(&write.number) || !had_ended;
             // An expiry command only applies to values that its client could see.
             write.counts &= is_seen || !matches!(command, Expire(..) | Persist(_));
@@ -309,7 +285,6 @@ impl World {
             known.writes.push(Write {
                 number,
                 seen_at: [at].into(),
-                kept: now,
                 is_deleted: false,
                 counts: true,
             });

@@ -199,7 +199,7 @@ impl ExpiryModel {
             KeyCommand::Add | KeyCommand::Incr if !existed => false,
             KeyCommand::Set(ttl) => ttl.is_some(),
             KeyCommand::Expire(_) if existed => true,
-            KeyCommand::Persist if before.state == KeyState::Expires => false,
+            KeyCommand::Persist if existed => false,
             KeyCommand::Del | KeyCommand::Rem if existed && after.stored.is_empty() => {
                 for decision in &mut self.decisions {
                     decision.is_deleted |= decision.seen.is_subset(&after.seen);

@@ -26,8 +26,7 @@ impl Node {
 
 /// A client command. Durations are in seconds.
 ///
-/// Keys with the prefix `cart-` have an idle timeout of 15 s. Keys with the prefix `count-` are
-/// counters.
+/// Keys with the prefix `count-` are counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Adds a set element.
@@ -104,6 +103,9 @@ pub struct History {
     /// Whether the store is known to fail this history.
     pub goes_wrong: bool,
 }
+
+/// Gives the cart a TTL that is shorter than most faults.
+pub(super) const EXTEND_CART: Command = Expire("cart-1", 15);
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
@@ -184,6 +186,7 @@ pub const HISTORIES: &[History] = &[
         nodes: None,
         steps: &[
             Every(3, B, Add("cart-1")),
+            Every(3, B, EXTEND_CART),
             Pass(60),
             Pause(A),
             Pass(18),
@@ -193,12 +196,13 @@ pub const HISTORIES: &[History] = &[
         goes_wrong: false,
     },
     History {
-        name: "a node is paused after asking about an idle cart, then uses the stale responses \
-               to delete another",
+        name: "a node is paused after asking about an expired cart, then uses the stale \
+               responses to delete another",
         nodes: None,
         steps: &[
-            At(B, Add("cart-2")),
+            At(B, Set("cart-2", Some(10))),
             Every(3, B, Add("cart-1")),
+            Every(3, B, EXTEND_CART),
             Pass(16),
             Pause(A),
             Pass(18),
@@ -217,7 +221,13 @@ pub const HISTORIES: &[History] = &[
     History {
         name: "a cart is filled on the minority side of a partition, and the majority deletes it",
         nodes: None,
-        steps: &[Every(3, C, Add("cart-1")), Pass(30), Cut(C), Pass(60)],
+        steps: &[
+            Every(3, C, Add("cart-1")),
+            Every(3, C, EXTEND_CART),
+            Pass(30),
+            Cut(C),
+            Pass(60),
+        ],
         goes_wrong: false,
     },
     History {

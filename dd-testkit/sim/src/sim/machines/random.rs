@@ -4,7 +4,7 @@
 use dd_testkit::Rng;
 
 use crate::sim::machines::expiry::KeyCommand;
-use crate::sim::machines::history::{Command, Node, Step};
+use crate::sim::machines::history::{Command, EXTEND_CART, Node, Step};
 use crate::sim::machines::world::{DAY, SALE_SPEEDUP};
 
 /// Fault durations in seconds. The longest exceeds the time within which a removed member may
@@ -145,7 +145,8 @@ impl Plan<'_> {
             Workload::Carts => {
                 let every = 3 + self.rng.below(4) as u64;
                 let command = self.command(kind);
-                return self.add(at, Step::Every(every, node, command));
+                self.add(at, Step::Every(every, node, command));
+                return self.add(at, Step::Every(every, node, EXTEND_CART));
             }
             Workload::Tickets => {
                 self.add(0, Step::At(node, Command::CountTickets));

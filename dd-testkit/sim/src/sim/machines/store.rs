@@ -9,7 +9,7 @@ use dd_gossip::{
 };
 use dd_testkit::FaultyDisk;
 
-use crate::sim::machines::clients::{CART, IDLE, ONLINE, Set};
+use crate::sim::machines::clients::{ONLINE, Set};
 use crate::sim::machines::sales::Counter;
 use crate::sim::machines::world::World;
 
@@ -117,7 +117,6 @@ impl World {
         let key = [ONLINE, replica.node().as_str().as_bytes(), b"/here"].concat();
         replica
             .own(time, ONLINE)
-            .and_then(|()| replica.expire_idle(time, wall, CART.as_bytes(), Some(IDLE)))
             .and_then(|()| {
                 replica.update::<Set, _, UpdateError>(time, wall, &key, |set| {
                     set.insert(&wall);
