@@ -63,8 +63,9 @@ async fn main() -> Result<(), Error> {
     let settings = StoreConfig::default();
     DD.run_until(shutdown, config, settings, async |_, store, stopping| {
         store.ready().await?;
-        // A failure, such as a full store, must not stop the service. The next start tries again.
-        if let Err(error) = replace_idle_timeout(&store, &CARTS, ttl).await {
+        // An older release may have written carts without a TTL. After a failure, the next start
+        // tries again.
+        if let Err(error) = store.expire_all(&CARTS, ttl) {
             eprintln!("some carts have no TTL yet: {error}");
         }
         tokio::select! {
@@ -93,8 +94,8 @@ fn create(store: &Store, id: &str, owner: &str, ttl: Duration) -> Result<(), Err
 
 /// Adds one `product` to a cart, and renews its TTL. Returns `false` if the cart has expired.
 ///
-/// The user then needs a new cart. This node may have missed a renewal, and a write to the expired
-/// key would discard its items on all nodes.
+/// The user then needs a new cart. Unlike the expired key, that can also be written on a node that
+/// is cut off.
 fn add(store: &Store, id: &str, product: &str, ttl: Duration) -> Result<bool, Error> {
     let cart = CARTS.key(id);
     let deadline = store.now().checked_add(ttl);
@@ -157,24 +158,6 @@ impl ByOwner {
         let carts = self.0.get(owner).into_iter().flatten();
         carts.map(String::as_str).collect()
     }
-}
-
-/// Gives `ttl` to each of `keys` that has no TTL, and removes their idle timeout.
-async fn replace_idle_timeout<T>(
-    store: &Store,
-    keys: &Keys<T>,
-    ttl: Duration,
-) -> Result<(), Error> {
-    store.ready().await?;
-    for key in store.all_keys_of(keys) {
-        let key = key?;
-        if store.deadline(&key)?.is_none() {
-            store.wait_for_room().await?;
-            store.expire_at(&key, store.now().checked_add(ttl))?;
-        }
-        tokio::task::coop::consume_budget().await;
-    }
-    Ok(store.expire_idle(keys, None)?)
 }
 
 /// Removes the TTLs of `keys`. Call this before a rollback to a release that does not renew them.
@@ -276,7 +259,7 @@ mod tests {
             let store = cluster.store(node);
             store.ready().await.unwrap();
             if migrates {
-                replace_idle_timeout(&store, &CARTS, TTL).await.unwrap();
+                store.expire_all(&CARTS, TTL).unwrap();
             }
         }
     }
@@ -423,13 +406,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_migration_expires_carts_that_an_idle_timeout_has_kept() {
+    async fn the_migration_expires_the_carts_of_a_release_without_ttls() {
         const OLD_CARTS: usize = 1200;
         let folder = tempfile::tempdir().unwrap();
         let mut cluster = start(&folder).await;
         let count = |store: Store| store.all_keys_of(&CARTS).count();
         let a = cluster.store("a");
-        a.expire_idle(&CARTS, Some(TTL)).unwrap();
         (0..OLD_CARTS).for_each(|n| add_without_ttl(&a, &n.to_string()));
         for _ in 0..2 {
             sleep(3 * MINUTE).await;
@@ -441,7 +423,7 @@ mod tests {
         cluster.isolate("c");
         add_without_ttl(&cluster.store("c"), "late");
         let a = cluster.store("a");
-        replace_idle_timeout(&a, &CARTS, TTL).await.unwrap();
+        assert_eq!(a.expire_all(&CARTS, TTL), Ok(OLD_CARTS));
         sleep(MINUTE).await;
         cluster.heal();
         cluster.converged().await;
@@ -451,7 +433,6 @@ mod tests {
 
         // After a rollback, the old release keeps the TTLs, and writes a cart without one.
         deploy(&mut cluster, false).await;
-        cluster.store("b").expire_idle(&CARTS, Some(TTL)).unwrap();
         add_without_ttl(&cluster.store("b"), "rolled-back");
         sleep(2 * MINUTE).await;
         add_apple(&cluster.store("a"), "0");
@@ -461,7 +442,6 @@ mod tests {
         let left: Result<Vec<_>, _> = c.all_keys("cart/").collect();
         assert_eq!(left.unwrap(), ["cart/0", "cart/rolled-back"]);
         assert_eq!(apples(&c, "0"), 3);
-        assert!(c.status().unwrap().idle_timeouts.is_empty());
 
         deploy(&mut cluster, true).await;
         sleep(3 * MINUTE).await;

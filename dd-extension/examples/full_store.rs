@@ -49,8 +49,8 @@ async fn run() -> Result<(), Box<dyn Error>> {
     assert_eq!(A.get()?.replica_id(), a.replica_id());
     println!("nodes a, b and c have started and caught up");
 
-    // An update applies locally and immediately, regardless of the network. It returns the
-    // closure's result.
+    // Once a node has loaded the data, an update applies locally, without waiting for the network.
+    // It returns the closure's result.
     let hits = a.update(&HITS, |hits| {
         hits.add(3);
         hits.value()

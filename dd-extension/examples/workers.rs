@@ -25,8 +25,8 @@ use dd_extension::certificates::SharedSecret;
 use dd_extension::disk::Durability;
 use dd_extension::types::LwwRegister;
 use dd_extension::{
-    Budgets, ClusterConfig, DistributedData, Error, FencingToken, Keys, LeaderGuard, NodeId,
-    OwnedKeys, Role, SpendError, Store, StoreConfig, StoreError,
+    Budgets, ClusterConfig, DistributedData, Error, ErrorKind, FencingToken, Keys, LeaderGuard,
+    NodeId, OwnedKeys, Role, SpendError, Store, StoreConfig,
 };
 use futures::FutureExt;
 use tokio::task::spawn_blocking;
@@ -106,7 +106,7 @@ async fn run_worker(store: &Store, address: &str) -> Result<(), Error> {
     let key = store.own(&SERVICES, "worker")?;
     while let Err(error) = store.update(&key, |it| it.set(address)) {
         // Keep the process running, because its other work may be what frees the memory.
-        if !matches!(error, StoreError::OutOfMemory { .. }) {
+        if !matches!(error.kind(), ErrorKind::Full | ErrorKind::Unavailable) {
             return Err(error.into());
         }
         eprintln!("cannot register yet: {error}");

@@ -41,15 +41,17 @@ async fn main() -> Result<()> {
     nodes[0]
         .replica
         .expire_at(now, wall(), b"offer", deadline)?;
-    run_until(&mut nodes, |nodes| count(&nodes[0], "offer") == 0).await?;
+    run_until(&mut nodes, |nodes| count(&nodes[0], "offer") == Some(0)).await?;
     println!("the offer has expired");
 
     for node in nodes {
         node.stop().await?;
     }
     let mut nodes = start_all(directory.path())?;
+    catch_up(&mut nodes).await?;
     refresh(&mut nodes).await?;
-    println!("visits after the restart: {}", count(&nodes[0], "visits"));
+    let visits = count(&nodes[0], "visits").ok_or("the node is still loading")?;
+    println!("visits after the restart: {visits}");
     Ok(())
 }
 
@@ -122,6 +124,6 @@ fn is_majority(node: &Node, count: usize) -> bool {
     count >= node.replica.needed(Consistency::majority())
 }
 
-fn count(node: &Node, key: &str) -> i128 {
-    node.read::<PnCounter>(key).value()
+fn count(node: &Node, key: &str) -> Option<i128> {
+    Some(node.read::<PnCounter>(key)?.value())
 }

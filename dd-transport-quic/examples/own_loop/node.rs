@@ -35,6 +35,8 @@ pub(crate) struct Node {
     started: Instant,
     timer: Pin<Box<Sleep>>,
     commit_at: Time,
+    /// When the replica next has to renew its expiry horizon, if no input comes first.
+    horizon_due: Option<Time>,
     /// The membership's `version` and `state` when the replica last got the members.
     version: Option<(u64, NodeState)>,
     /// The connected peers, each with the frames that wait for room in its send queue.
@@ -81,6 +83,8 @@ impl Node {
         options.started_alone = resumes && saved_members().count() == 1;
         let mut replica = Replica::start_with(config, &membership, options, Time::ZERO);
         replica.set_wall(Time::ZERO, wall());
+        // The application may write before the first tick.
+        let horizon_due = replica.renew_horizon(Time::ZERO);
         let mut node = Self {
             replica,
             membership,
@@ -90,6 +94,7 @@ impl Node {
             started: Instant::now(),
             timer: Box::pin(sleep(Duration::ZERO)),
             commit_at: Time::ZERO,
+            horizon_due,
             version: None,
             peers: BTreeMap::new(),
             seeds_checked_at: Time::ZERO,
@@ -103,13 +108,16 @@ impl Node {
         Time::from_start(self.started.elapsed())
     }
 
-    /// Returns the value at `key`, or the empty value if it has expired.
-    pub(crate) fn read<T: Crdt>(&self, key: &str) -> T::View<'_> {
-        self.replica.values(wall()).view::<T>(key.as_bytes())
+    /// Returns the value at `key`, or the empty value if it has expired. Returns `None` while the
+    /// node is loading, because any key may still be missing.
+    pub(crate) fn read<T: Crdt>(&self, key: &str) -> Option<T::View<'_>> {
+        let read = || self.replica.values(wall()).view::<T>(key.as_bytes());
+        self.replica.is_loaded().then(read)
     }
 
     /// Changes the value at `key`. The next [`poll`](Self::poll) sends the change. This fails on a
-    /// new node until it has loaded the data and is a member.
+    /// new node until it has loaded the data and is a member, and for an expired key that another
+    /// node may have extended.
     pub(crate) fn update<T: Crdt>(
         &mut self,
         key: &str,
@@ -140,7 +148,7 @@ impl Node {
             let next_check = self.next_seed_check().filter(|at| *at > self.now());
             let due = self.replica.poll_timeout().min(self.commit_at);
             let others = self.membership.poll_timeout().into_iter().chain(next_check);
-            let due = others.fold(due, Time::min);
+            let due = others.chain(self.horizon_due).fold(due, Time::min);
             self.timer.as_mut().reset(self.started + due.since_start());
             if self.timer.as_mut().poll(cx).is_pending() {
                 return Ok(());
@@ -166,6 +174,7 @@ impl Node {
         if self.membership.poll_timeout().is_some_and(|at| at <= now) {
             self.membership.handle_timeout(now);
         }
+        self.horizon_due = self.replica.renew_horizon(now);
         self.update_members(now)?;
         if self.commit_at <= now {
             self.commit(now)?;

@@ -1,12 +1,13 @@
 //! Checks the features that depend on the driver.
 
+use dd_gossip::UpdateError;
 use dd_testkit::{Hub, HubFaults};
 use dd_transport_quic::PacketLink;
 
 use super::*;
 
 fn all_count(key: &'static str, expected: i128) -> impl Fn(&[Node]) -> bool {
-    move |nodes| nodes.iter().all(|node| count(node, key) == expected)
+    move |nodes| nodes.iter().all(|node| count(node, key) == Some(expected))
 }
 
 /// Returns true if `key` still takes memory on `node`, whether or not it has expired.
@@ -38,11 +39,33 @@ async fn an_expired_key_is_hidden_at_once_and_deleted_everywhere() -> Result<()>
             .expire_at(now, wall(), b"offer", deadline)?
     );
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert!(count(&nodes[0], "offer") == 0 && stores(&nodes[0], "offer"));
+    assert!(count(&nodes[0], "offer") == Some(0) && stores(&nodes[0], "offer"));
     run_until(&mut nodes, |it| {
         !it.iter().any(|node| stores(node, "offer"))
     })
     .await
+}
+
+#[tokio::test]
+async fn an_expired_key_is_only_reused_after_a_majority_has_answered() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut nodes = start_ready(directory.path()).await?;
+    let call = |node: &mut Node| node.update::<PnCounter>("calls", |calls| calls.add(1));
+    call(&mut nodes[0])?;
+    let (now, wall) = (nodes[0].now(), wall());
+    let deadline = Some(wall + 1500);
+    nodes[0].replica.expire_at(now, wall, b"calls", deadline)?;
+    // No node runs meanwhile, so the first can't know whether another has extended the key.
+    tokio::time::sleep(Duration::from_millis(1600)).await;
+    let refusal = call(&mut nodes[0]).err().ok_or("the key was reused")?;
+    assert_eq!(
+        refusal.downcast_ref(),
+        Some(&UpdateError::ExpiryUnconfirmed)
+    );
+
+    run_until(&mut nodes, |nodes| nodes[0].replica.horizon().is_some()).await?;
+    call(&mut nodes[0])?;
+    run_until(&mut nodes, all_count("calls", 1)).await
 }
 
 #[tokio::test]
@@ -74,10 +97,14 @@ async fn an_early_majority_write_waits_for_a_real_majority() -> Result<()> {
     catch_up(&mut nodes).await?;
     visit(&mut nodes[0])?;
     confirm(&mut nodes).await?;
-    assert!(nodes[1..].iter().any(|node| count(node, "visits") == 1));
+    assert!(
+        nodes[1..]
+            .iter()
+            .any(|node| count(node, "visits") == Some(1))
+    );
     nodes.rotate_left(2);
     refresh(&mut nodes).await?;
-    assert_eq!(count(&nodes[0], "visits"), 1);
+    assert_eq!(count(&nodes[0], "visits"), Some(1));
     Ok(())
 }
 
@@ -86,7 +113,8 @@ async fn all_nodes_restart_from_their_disks_after_a_crash() -> Result<()> {
     let directory = tempfile::tempdir()?;
     for round in 0..3 {
         let mut nodes = start_all(directory.path())?;
-        assert!(all_count("starts", round)(&nodes));
+        let on_disk = |node: &Node| node.replica.view::<PnCounter>(b"starts").value();
+        assert!(nodes.iter().all(|node| on_disk(node) == round));
         catch_up(&mut nodes).await?;
         nodes[0].update::<PnCounter>("starts", |starts| starts.add(1))?;
         confirm(&mut nodes).await?;
@@ -161,5 +189,6 @@ async fn a_node_that_crashed_while_loading_does_not_serve_its_part_of_the_data()
     let mut alone = [start_on(&hub, "d", &NAMES, directory.path())?];
     assert!((1..400).contains(&keys(&alone[0])));
     assert!(catch_up(&mut alone).await.is_err());
+    assert_eq!(count(&alone[0], &names[0]), None);
     Ok(())
 }
