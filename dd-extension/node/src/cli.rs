@@ -40,7 +40,7 @@ Common options:
 Commands:
   Setup      check, certs, renew
   Cluster    status, members, leave, remove
-  Keys       keys, get, who
+  Keys       keys, get, who, expire-all
   Backups    backup, verify, restore, restore-keys, revert, merge-aside
   Migration  import, export
 

@@ -4,7 +4,10 @@ use std::error::Error as _;
 use std::fmt;
 
 use dd_extension::types::PnCounter;
-use dd_extension::{BarrierError, Consistency, Error, JoinError, Key, StoreError};
+use dd_extension::{
+    BarrierError, Consistency, Error, ErrorKind, JoinError, Key, PersistError, ReserveError,
+    SpendError, StoreError, TryUpdateError, UpdateError,
+};
 
 use crate::node::{Node, id};
 
@@ -50,4 +53,34 @@ async fn the_common_error_unwraps_the_errors_of_a_fallible_update() {
     assert_eq!(fail().downcast_ref(), Some(&fmt::Error));
     node.dd.stop().await.unwrap();
     assert_eq!(fail().downcast_ref(), Some(&StoreError::Stopped));
+}
+
+#[test]
+fn the_kind_says_whether_a_retry_can_help() {
+    use ErrorKind::{Full, Invalid, Other, Stopped, Unavailable};
+    let timed_out = BarrierError::TimedOut {
+        needed: 2,
+        nodes: 3,
+        answered: Vec::new(),
+    };
+    let full = StoreError::OutOfMemory { node: id("b") };
+    let aborted = TryUpdateError::Closure(Error::from(StoreError::NotReady));
+    let cases: [(Error, _); _] = [
+        (StoreError::NotReady.into(), Unavailable),
+        (StoreError::ExpiryUnconfirmed.into(), Unavailable),
+        (timed_out.into(), Unavailable),
+        (ReserveError::Contended.into(), Unavailable),
+        (aborted.into(), Unavailable),
+        (SpendError::Store(full).into(), Full),
+        (SpendError::Spent { until: None }.into(), Full),
+        (UpdateError::Key(0).into(), Invalid),
+        (BarrierError::Store(StoreError::Stopped).into(), Stopped),
+        (PersistError::Store(StoreError::Stopped).into(), Stopped),
+        (PersistError::NoFolder.into(), Other),
+        (StoreError::InsideClosure.into(), Other),
+        (Error::other("no such room"), Other),
+    ];
+    for (error, kind) in cases {
+        assert_eq!(error.kind(), kind, "{error}");
+    }
 }

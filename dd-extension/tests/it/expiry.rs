@@ -118,43 +118,29 @@ mod slow {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn idle_keys_under_a_prefix_expire() {
+    async fn expire_all_gives_a_ttl_to_the_keys_that_have_none() {
+        const COUNT: usize = 1200;
         let network = MemoryNetwork::new();
         let [a, b] = mesh(&network, ["a", "b"]).await;
-        soon(b.store.ready()).await.unwrap();
         let carts: Keys<OrSet<String>> = Keys::with_prefix("cart/");
         let hour = Duration::from_secs(3600);
-        a.store.expire_idle(&carts, Some(hour)).unwrap();
-        let (ann, bob) = (carts.key("ann"), carts.key("bob"));
-        for cart in [&ann, &bob] {
-            a.store.update(cart, |cart| cart.insert("apple")).unwrap();
+        for id in 0..COUNT {
+            let cart = carts.key(id);
+            a.store.update(&cart, |it| it.insert("apple")).unwrap();
         }
+        let kept = carts.key("kept");
+        a.store
+            .update_with_ttl(&kept, 9 * hour, |it| it.insert("pear"))
+            .unwrap();
         a.store.update(&HITS, |hits| hits.add(1)).unwrap();
-        let mut changes = b.store.subscribe(&ann).unwrap();
-        while soon(changes.next()).await.unwrap().after().is_empty() {}
+        assert_eq!(a.store.expire_all(&carts, hour), Ok(COUNT));
         tokio::time::sleep(hour / 2).await;
-        b.store.update(&bob, |cart| cart.insert("pear")).unwrap();
-        tokio::time::sleep(hour / 2 + Duration::from_secs(10)).await;
-        let keys = |node: &Node| node.store.keys("", None, 9).unwrap();
-        until(|| keys(&a) == ["cart/bob", "hits"] && keys(&b) == ["cart/bob", "hits"]).await;
-        assert!(soon(changes.next()).await.unwrap().is_gone());
-        a.store.expire_idle(&carts, None).unwrap();
-        tokio::time::sleep(2 * hour).await;
-        assert_eq!(keys(&b), ["cart/bob", "hits"]);
-        let refused = a
-            .store
-            .expire_idle(&carts, Some(Duration::ZERO))
-            .unwrap_err();
-        assert_eq!(
-            refused,
-            StoreError::Update(UpdateError::Idle(Duration::ZERO))
-        );
-        let wrong: Keys<PnCounter> = Keys::with_prefix("");
-        let refused = a.store.expire_idle(&wrong, Some(hour)).unwrap_err();
-        assert!(
-            matches!(refused, StoreError::Update(UpdateError::Family(0))),
-            "{refused}"
-        );
+        assert_eq!(b.store.expire_all(&carts, hour), Ok(0));
+        assert_eq!(b.store.all_keys("").count(), COUNT + 2);
+        tokio::time::sleep(hour / 2 + Duration::from_secs(1)).await;
+        for node in [a, b] {
+            assert_eq!(node.store.keys("", None, 9).unwrap(), ["cart/kept", "hits"]);
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -166,11 +152,11 @@ mod slow {
         let [a, b] = mesh(&network, ["a", "b"]).await;
         soon(b.store.ready()).await.unwrap();
         let sessions: Keys<PnCounter> = Keys::with_prefix("session/");
-        a.store.expire_idle(&sessions, Some(2 * hour)).unwrap();
         let session = sessions.key("ann");
         for key in [&HITS, &session] {
             a.store.update(key, |n| n.add(1)).unwrap();
         }
+        a.store.expire_all(&sessions, 2 * hour).unwrap();
         // Use a deadline that, unlike the runtime's timers, is not a whole number of milliseconds.
         let end = a.store.now() + hour + Duration::from_nanos(50_001);
         a.store.expire_at(&HITS, Some(end)).unwrap();

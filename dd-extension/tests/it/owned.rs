@@ -135,8 +135,6 @@ async fn owned_keys_with_one_suffix_are_read_watched_and_deleted_across_nodes() 
     assert_eq!(keys_of.len(), 2);
     assert_eq!(lobby.rest_of(&keys_of[1]), Some("b"));
     assert_eq!(a.store.keys_of(&lobby, keys_of.last(), 9).unwrap().len(), 1);
-    let refused = a.store.expire_idle(&lobby, None).unwrap_err();
-    assert_eq!(refused, StoreError::PartOfFamily);
 
     enter(&b, "bar", "bea");
     assert_eq!(a.store.delete_all(&lobby), Ok(3));

@@ -164,7 +164,7 @@ async fn an_added_node_loads_first_and_leaves_while_an_initial_one_stays() {
         add(&cluster, "a", 1);
         cluster.join("d").await;
         let early = cluster.store("d").update(&HITS, |hits| hits.add(1));
-        assert_eq!(early, Err(UpdateError::ReadOnly.into()));
+        assert_eq!(early, Err(StoreError::NotReady));
         assert_eq!(cluster.cluster("a").members().len(), 3);
         cluster.converged().await;
         add(&cluster, "d", 1);

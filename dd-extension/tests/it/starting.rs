@@ -8,7 +8,7 @@ use std::time::Duration;
 use dd_extension::types::{LwwRegister, PnCounter};
 use dd_extension::{
     Cluster, DistributedData, Error, Key, Keys, MemberState, StartError, Store, StoreConfig,
-    UpdateError,
+    StoreError,
 };
 use dd_testkit::{Hub, HubFaults};
 use tokio::sync::Notify;
@@ -48,7 +48,7 @@ async fn slow_source() -> (Hub, Node) {
 }
 
 fn loaded(store: &Store) -> usize {
-    store.all_keys_of(&VALUES).count()
+    store.all_keys_of(&VALUES).map(Result::unwrap).count()
 }
 
 fn counted(cluster: &Cluster) -> usize {
@@ -85,9 +85,9 @@ async fn a_load_may_outlast_the_join_timeout_and_nobody_counts_the_node_meanwhil
     let (store, ()) = tokio::join!(soon(dd.start(&b, StoreConfig::default())), async {
         sleep(JOIN_TIMEOUT + SECOND).await;
         let store = dd.get().unwrap();
-        assert!((1..VALUE_COUNT).contains(&loaded(&store)));
+        assert!((1..VALUE_COUNT).contains(&store.status().unwrap().replica.keys));
         let refused = store.update(&HITS, |it| it.add(1));
-        assert_eq!(refused, Err(UpdateError::ReadOnly.into()));
+        assert_eq!(refused, Err(StoreError::NotReady));
         assert_eq!(state(&a, "b"), None);
     });
     assert_eq!(loaded(&store.unwrap()), VALUE_COUNT);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dd_extension::status::Severity;
 use dd_extension::types::PnCounter;
-use dd_extension::{Key, StoreConfig};
+use dd_extension::{Key, Readiness, StoreConfig, StoreError};
 use dd_testkit::TestCluster;
 use futures::FutureExt;
 use tokio::runtime::Builder;
@@ -66,4 +66,34 @@ async fn a_driver_that_is_idle_or_waits_for_a_long_write_is_no_problem() {
     watch().await;
     drop(long_write);
     assert_eq!(problems_of(&node.store, "driver_stalled"), []);
+}
+
+/// These take real time, because a thread of the store watches the real clock.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn calls_outside_a_runtime_that_is_not_run_fail_until_it_runs_again() {
+        let runtime = Builder::new_current_thread().enable_time().build().unwrap();
+        let node = runtime.block_on(Node::alone());
+        let store = &node.store;
+        let mut cached = store.cached(&HITS, |hits| hits.value()).unwrap();
+        let has_failed = || {
+            std::thread::sleep(SECOND / 10);
+            store.read(&HITS, |_| ()) == Err(StoreError::RuntimeStalled)
+        };
+        assert!((0..600).any(|_| has_failed()));
+        assert_eq!(cached.get(), Err(StoreError::RuntimeStalled));
+        let update = || store.update(&HITS, |hits| hits.add(1));
+        assert_eq!(update(), Err(StoreError::RuntimeStalled));
+        assert_eq!(store.readiness(), Readiness::RuntimeStalled);
+        assert_eq!(problems_of(store, "driver_stalled").len(), 1);
+
+        // This is what a handler sees that has blocked the runtime for as long.
+        runtime.block_on(async {
+            assert_eq!((update(), store.readiness()), (Ok(()), Readiness::Ready));
+            sleep(SECOND / 10).await;
+        });
+        assert_eq!(cached.get(), Ok(&1));
+    }
 }

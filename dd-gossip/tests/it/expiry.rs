@@ -1,11 +1,9 @@
-//! Key expiry: absolute deadlines (TTL) and idle timeouts.
+//! Key expiry with absolute deadlines (TTL).
 
 use std::time::Duration;
 
 use crdt_core::{LwwRegister, OrSet, PnCounter};
-use dd_gossip::{
-    MAX_IDLE_FAMILIES, MIN_IDLE, Member, MemberState, Replica, Time, Transaction, UpdateError,
-};
+use dd_gossip::{Member, MemberState, Replica, Time, Transaction, UpdateError};
 
 use crate::support::net::Net;
 use crate::support::{config, node, restarted, write};
@@ -293,10 +291,6 @@ fn one_clock_jumping_forward_expires_nothing_early() {
 #[test]
 fn partitioned_node_deletes_no_expired_keys() {
     let mut net = with_clocks([0, 0, 0]);
-    let now = net.now;
-    net["a"]
-        .expire_idle(now, START, b"hits", Some(Duration::from_secs(30)))
-        .unwrap();
     hits(&mut net, "a", 3);
     let at = wall(&net) + 30 * SECOND;
     expire(&mut net, "a", "hits", Some(at));
@@ -311,102 +305,16 @@ fn partitioned_node_deletes_no_expired_keys() {
 }
 
 #[test]
-fn idle_keys_expire_and_active_keys_do_not() {
-    let mut net = with_clocks([0, 0, 0]);
-    let insert = |net: &mut Net, name: &str, key: &str, what: &str| {
-        let now = net.now;
-        write::<OrSet<String>>(&mut net[name], now, key, |set| {
-            set.insert(what);
-        });
-    };
-    insert(&mut net, "a", "cart/old", "apple");
-    let now = net.now;
-    net["a"]
-        .expire_idle(now, START, b"cart/", Some(Duration::from_secs(60)))
-        .unwrap();
-    net["a"]
-        .expire_idle(now, START, b"cart/vip/", Some(Duration::from_secs(600)))
-        .unwrap();
-    insert(&mut net, "a", "cart/ann", "apple");
-    insert(&mut net, "b", "cart/bob", "apple");
-    insert(&mut net, "b", "cart/vip/eve", "apple");
-    insert(&mut net, "b", "other", "apple");
-    for _ in 0..10 {
-        net.run_millis(20 * SECOND);
-        // Inserting the same element again counts as a write.
-        insert(&mut net, "c", "cart/bob", "apple");
-    }
-    for name in NAMES {
-        let keys = net[name].keys(b"", None, 10);
-        let keys: Vec<_> = keys
-            .iter()
-            .map(|k| String::from_utf8(k.to_vec()).unwrap())
-            .collect();
-        assert_eq!(keys, ["cart/bob", "cart/vip/eve", "other"], "{name}");
-    }
-    // The idle timeout is kept in the store, so it also applies to a node that joins later.
-    net.put(Replica::new(restarted("c", 2, &NAMES), net.now));
-    net.connect_all();
-    net.run_millis(100 * SECOND);
-    assert!(!has(&net, "c", "cart/bob") && has(&net, "c", "cart/vip/eve"));
-    let now = net.now;
-    net["c"]
-        .expire_idle(now, START, b"cart/vip/", None)
-        .unwrap();
-    net["c"].expire_idle(now, START, b"cart/", None).unwrap();
-    net.run_millis(2_000 * SECOND);
-    assert!(has(&net, "a", "cart/vip/eve"));
-    net.assert_equal();
-}
-
-#[test]
-fn idle_timeout_prefixes_are_limited() {
-    let mut alone = Replica::new(config("a", &[]), Time::ZERO);
-    let mut idle =
-        |prefix: &[u8]| alone.expire_idle(Time::ZERO, START, prefix, Some(Duration::from_secs(1)));
-    for n in 0..MAX_IDLE_FAMILIES {
-        idle(format!("family {n}/").as_bytes()).unwrap();
-    }
-    let full = UpdateError::TooManyFamilies(MAX_IDLE_FAMILIES);
-    assert_eq!(idle(b"one more"), Err(full));
-    assert_eq!(idle(b"family 3/"), Ok(()));
-    assert_eq!(idle(b""), Err(UpdateError::Family(0)));
-    assert_eq!(idle(b"\0owned"), Err(UpdateError::Reserved));
-    assert_eq!(idle(&[b'x'; 256]), Err(UpdateError::Family(256)));
-    let mut lasts = |lasts| {
-        let before = alone.context().clone();
-        let done = alone.expire_idle(Time::ZERO, START, b"family 3/", Some(lasts));
-        (done, *alone.context() != before)
-    };
-    for short in [Duration::ZERO, MIN_IDLE - Duration::from_nanos(1)] {
-        assert_eq!(lasts(short), (Err(UpdateError::Idle(short)), false));
-    }
-    // The timeout is stored in milliseconds, and setting the same value again creates no event.
-    let odd = MIN_IDLE + Duration::from_nanos(1);
-    assert_eq!(lasts(odd), (Ok(()), true));
-    assert_eq!(lasts(odd), (Ok(()), false));
-    let refused = alone.expire_at(Time::ZERO, START, b"", Some(1));
-    assert_eq!(refused, Err(UpdateError::Key(0)));
-}
-
-#[test]
 fn expired_owned_key_is_not_rewritten_by_its_owner() {
     let mut net = with_clocks([0, 0, 0]);
     let now = net.now;
     net["c"].own(now, b"session/").unwrap();
-    net["c"]
-        .expire_idle(now, START, b"session/c/idle", Some(Duration::from_secs(30)))
-        .unwrap();
-    for key in ["session/c/ann", "session/c/idle"] {
-        net.write::<PnCounter>("c", key, |hits| hits.add(1));
-    }
+    net.write::<PnCounter>("c", "session/c/ann", |hits| hits.add(1));
     let at = wall(&net) + 20 * SECOND;
     assert!(expire(&mut net, "c", "session/c/ann", Some(at)));
     net.run_millis(60 * SECOND);
     let before = net["a"].context().len();
-    for key in ["session/c/ann", "session/c/idle"] {
-        assert!(NAMES.iter().all(|name| !has(&net, name, key)), "{key}");
-    }
+    assert!(NAMES.iter().all(|name| !has(&net, name, "session/c/ann")));
     net.run_millis(100 * SECOND);
     assert_eq!(
         net["a"].context().len(),
@@ -614,59 +522,6 @@ fn key_that_expires_after_the_delete_barrier_waits_for_the_next() {
 }
 
 #[test]
-fn isolated_node_deletes_no_idle_keys() {
-    let mut net = with_clocks([0, 0, 0]);
-    let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
-    net["a"].expire_idle(now, START, b"hits", lasts).unwrap();
-    hits(&mut net, "b", 100);
-    net.run_millis(SECOND);
-    // Node a still appears connected: it is paused, or its connections have not timed out yet.
-    for other in ["b", "c"] {
-        net.pause_link(other, "a");
-        net.pause_link("a", other);
-    }
-    for _ in 0..8 {
-        net.run_millis(3 * SECOND);
-        hits(&mut net, "b", 1);
-    }
-    for other in ["b", "c"] {
-        net.release(other, "a");
-        net.release("a", other);
-    }
-    net.run_millis(10 * SECOND);
-    for name in NAMES {
-        assert_eq!(net[name].view::<PnCounter>(b"hits").value(), 108, "{name}");
-    }
-    net.run_millis(MINUTE);
-    assert!(NAMES.iter().all(|name| !has(&net, name, "hits")));
-}
-
-#[test]
-fn idle_key_is_kept_while_an_absent_node_may_write_it() {
-    let mut net = with_clocks([0, 0, 0]);
-    let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
-    net["a"].expire_idle(now, START, b"cart", lasts).unwrap();
-    net.write::<PnCounter>("c", "cart 1", |cart| cart.add(100));
-    net.run_millis(SECOND);
-    net.disconnect("a", "c");
-    net.disconnect("b", "c");
-    for n in 0..20 {
-        net.run_millis(5 * SECOND);
-        net.write::<PnCounter>("c", "cart 1", |cart| cart.add(1));
-        if n == 10 {
-            // Write a key that c cannot know about.
-            net.write::<PnCounter>("a", "cart 2", |cart| cart.add(1));
-        }
-    }
-    assert!(has(&net, "a", "cart 1") && !has(&net, "a", "cart 2"));
-    net.connect_all();
-    net.run_millis(5 * SECOND);
-    assert_eq!(net["a"].view::<PnCounter>(b"cart 1").value(), 120);
-    net.run_millis(MINUTE);
-    assert!(NAMES.iter().all(|name| !has(&net, name, "cart")));
-}
-
-#[test]
 fn increments_by_a_new_process_expire_with_the_key() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 1);
@@ -691,55 +546,6 @@ fn increments_by_a_new_process_expire_with_the_key() {
     net.connect_all();
     net.run_millis(MINUTE);
     assert!(NAMES.iter().all(|name| !has(&net, name, "hits")));
-}
-
-#[test]
-fn paused_process_repeats_the_delete_barrier() {
-    let mut net = with_clocks([0, 0, 0]);
-    let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
-    net["a"]
-        .expire_idle(now, START, b"cart", lasts)
-        .expect("valid key prefix");
-    net.write::<PnCounter>("b", "cart", |cart| cart.add(100));
-    net.run_millis(15 * SECOND + SECOND / 2);
-    assert!(has(&net, "a", "cart"), "the others have just been asked");
-    net.pause_link("b", "a");
-    net.now = net.now + Duration::from_secs(18);
-    net.write::<PnCounter>("b", "cart", |cart| cart.add(1));
-    // Node a's timers fire before it reads the queued frames.
-    let now = net.now;
-    net["a"].handle_timeout(now);
-    net.release("b", "a");
-    net.run_millis(5 * SECOND);
-    for name in NAMES {
-        assert_eq!(net[name].view::<PnCounter>(b"cart").value(), 101, "{name}");
-    }
-}
-
-#[test]
-fn idle_key_is_kept_for_a_briefly_connected_node() {
-    let mut net = with_clocks([0, 0, 0]);
-    let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
-    let family = net["a"].expire_idle(now, START, b"cart", lasts);
-    assert_eq!(family, Ok(()));
-    net.write::<PnCounter>("b", "cart 1", |cart| cart.add(100));
-    net.run_millis(5 * SECOND);
-    let apart = |net: &mut Net| {
-        net.disconnect("a", "c");
-        net.disconnect("b", "c");
-    };
-    apart(&mut net);
-    net.run_millis(15 * SECOND);
-    net.write::<PnCounter>("a", "cart 2", |cart| cart.add(100));
-    net.run_millis(15 * SECOND + SECOND / 2);
-    assert!(has(&net, "a", "cart 2"), "the others were asked");
-    net.connect_all();
-    apart(&mut net);
-    net.write::<PnCounter>("c", "cart 2", |cart| cart.add(1));
-    net.run_millis(10 * SECOND);
-    net.connect_all();
-    net.settle();
-    assert_eq!(net["a"].view::<PnCounter>(b"cart 2").value(), 101);
 }
 
 /// Starts a 30-minute session on a, using a's clock, which is offset by `ahead` milliseconds.
@@ -979,14 +785,17 @@ fn key_written_without_a_majority_leaves_only_its_deadline() {
 #[test]
 fn transient_read_replicas_do_not_delay_expiry() {
     let mut net = with_clocks([0, 0, 0]);
-    let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
-    net["a"].expire_idle(now, START, b"cart", lasts).unwrap();
+    let fill = |net: &mut Net, key| {
+        net.write::<PnCounter>("b", key, |cart| cart.add(1));
+        let at = wall(net) + 15 * SECOND;
+        expire(net, "b", key, Some(at));
+    };
     net.disconnect("a", "c");
     net.disconnect("b", "c");
-    // Let this key's idle timeout pass first, so that the nodes record which events c may have.
-    net.write::<PnCounter>("b", "cart 1", |cart| cart.add(1));
+    // Let this key expire first, so that the nodes record which events c may have.
+    fill(&mut net, "cart 1");
     net.run_millis(30 * SECOND);
-    net.write::<PnCounter>("b", "cart 2", |cart| cart.add(1));
+    fill(&mut net, "cart 2");
     net.put(Replica::reader(config("r", &[]), None, net.now));
     for _ in 0..20 {
         for name in ["a", "b"] {
@@ -995,25 +804,9 @@ fn transient_read_replicas_do_not_delay_expiry() {
             net.disconnect(name, "r");
         }
     }
-    assert!(has(&net, "a", "cart 1") && !has(&net, "a", "cart 2"));
-}
-
-#[test]
-fn shortening_the_idle_timeout_expires_keys_earlier() {
-    let mut net = Net::of(&["a"]);
-    let set = |net: &mut Net, seconds| {
-        let (now, lasts) = (net.now, Some(Duration::from_secs(seconds)));
-        net["a"].expire_idle(now, START, b"cart", lasts).unwrap();
-    };
-    set(&mut net, 60);
-    net.write::<PnCounter>("a", "cart 1", |cart| cart.add(1));
-    net.run_millis(45 * SECOND);
-    net.write::<PnCounter>("a", "cart 2", |cart| cart.add(1));
-    net.run_millis(25 * SECOND);
-    assert_eq!(net["a"].keys(b"cart", None, 10).len(), 1);
-    set(&mut net, 5);
-    net.run_millis(10 * SECOND);
-    assert!(!has(&net, "a", "cart"));
+    let state = net["a"].state();
+    let has_value = |key: &[u8]| state.key(key).unwrap().children().contains(b"pn_counter");
+    assert!(has_value(b"cart 1") && !has_value(b"cart 2"));
 }
 
 mod slow {

@@ -26,7 +26,6 @@ mod former_names;
 mod frame_loss;
 mod golden;
 mod hostile;
-mod idle_timers;
 mod intake;
 mod joining;
 mod key_searches;

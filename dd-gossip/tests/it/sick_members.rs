@@ -194,23 +194,6 @@ fn expiry_needs_the_writes_of_a_lagging_member_but_not_its_progress() {
 }
 
 #[test]
-fn idle_keys_wait_for_a_lagging_member_even_under_pressure() {
-    let mut net = cluster(&THREE);
-    set(&mut net, "a", "cart/ann", 100, None);
-    net.run_millis(SECOND);
-    stall(&mut net, "c", true);
-    press(&mut net, "a");
-    let (now, wall) = (net.now, wall(&net));
-    let timeout = Some(Duration::from_secs(2));
-    net["a"].expire_idle(now, wall, b"cart/", timeout).unwrap();
-    net.run_millis(30 * SECOND);
-    assert!(stores(&net, "a", "cart/ann"));
-    stall(&mut net, "c", false);
-    net.run_millis(30 * SECOND);
-    assert!(!stores(&net, "a", "cart/ann"));
-}
-
-#[test]
 fn a_member_that_answers_no_request_does_not_hold_up_other_writers() {
     let mut net = cluster(&THREE);
     net.disconnect("a", "c");

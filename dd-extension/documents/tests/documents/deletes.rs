@@ -104,16 +104,14 @@ async fn a_full_store_refuses_edits_but_serves_reads_and_deletes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_timeout_spares_documents_and_markers() {
+async fn expire_all_spares_documents_and_markers() {
     let cluster = three_nodes().await;
     let store = cluster.store("a");
     let node = open::<Notes>(&store);
     node.update("live", |it| it.insert(&1, "bread")).unwrap();
     store.update(&OTHERS.key(1), |it| it.set("idle")).unwrap();
-    store
-        .expire_idle(&Keys::<()>::of(PREFIX), Some(SECOND))
-        .unwrap();
     node.delete(NAME).unwrap();
+    assert_eq!(store.expire_all(&Keys::<()>::of(PREFIX), SECOND), Ok(1));
     sleep(20 * SECOND).await;
     assert_eq!(store.value(&OTHERS.key(1)), Ok(None));
     assert_eq!(node.get(NAME).err(), Some(Deleted));

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use dd_store::by_bytes::{key_of_text, key_text};
-use dd_store::{Member, MemberState, NodeId, Readiness, RestoreKeysError, Store};
+use dd_store::{Keys, Member, MemberState, NodeId, Readiness, RestoreKeysError, Store};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::io::{AsyncWrite, AsyncWriteExt, BufReader};
@@ -58,6 +58,8 @@ pub(super) enum Answer {
     Restored(Restored<KeyList>),
     Reverted(Reverted),
     MergedAside(MergedAside),
+    /// The number of keys that got a TTL.
+    Expiring(usize),
 }
 
 /// Executes `request`. Only an upload uses the connection's `read` and `write` halves.
@@ -139,6 +141,12 @@ pub(super) async fn answer(
         Request::MergeAside { dry_run } => {
             catch_up(node).await;
             Answer::MergedAside(merge_aside(node, dry_run).await?)
+        }
+        Request::ExpireAll { prefix, ttl } => {
+            catch_up(node).await;
+            let store = node.store.clone();
+            let expire = move || store.expire_all(&Keys::<()>::of(prefix), ttl);
+            Answer::Expiring(spawn_blocking(expire).await??)
         }
     })
 }

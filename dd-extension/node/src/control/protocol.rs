@@ -4,7 +4,7 @@
 //! the same format.
 
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +57,11 @@ pub(crate) enum Request {
         #[serde(rename = "only_look")]
         dry_run: bool,
     },
+    /// Gives a TTL to the keys under `prefix` that have none. The reply is their number.
+    ExpireAll {
+        prefix: String,
+        ttl: Duration,
+    },
 }
 
 impl Request {
@@ -70,6 +75,7 @@ impl Request {
                 | Self::Who(_)
                 | Self::Keys { .. }
                 | Self::Names { .. }
+                | Self::ExpireAll { .. }
         )
     }
 }

@@ -91,7 +91,7 @@ mod slow {
             ("keys cart-*", "ok 1 keys: cart-1"),
             ("keys cart-", "ok 1 keys: cart-1"),
             ("keys *", "ok 3 keys: cart-1 flags \"my motd\""),
-            ("expire-idle cart-* 1", "ok done"),
+            ("expire-all cart-* 1", "ok keys that got a TTL: 1"),
         ];
         node.answers(&cases);
         node.ask_until("get cart-1", |cart| cart == "ok nothing");

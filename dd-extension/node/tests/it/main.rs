@@ -178,16 +178,15 @@ fn line_commands_set_and_show_ttls() {
             "together set token secret ; expire token 0",
             "ok written; ends in 0 s",
         ),
-        ("expire-idle session/ 60", "ok done"),
-        ("expire-idle session/ never", "ok done"),
+        ("expire-all session/ 60", "ok keys that got a TTL: 0"),
     ];
     node.answers(&cases);
     // The key reads as empty as soon as it expires, even before it is deleted.
     node.ask_until("get token", |token| token == "ok nothing");
     assert_eq!(node.ask("get cart"), "ok or_set<str> {apple}");
-    let answer = node.ask("expire-idle session/ 0");
+    let answer = node.ask("expire-all session/ never");
     assert!(
-        answer.starts_with("error ") && answer.contains("the minimum is 1s"),
+        answer.starts_with("error ") && answer.contains("expected a number of seconds"),
         "{answer}"
     );
 }
@@ -214,7 +213,7 @@ fn syntax_errors_show_an_example() {
         ("repeat 2 add hits", "add hits 3"),
         ("expire cart", "expire cart-42 60"),
         ("expire cart soon", "expire cart-42 60"),
-        ("expire-idle cart-", "expire-idle cart- 60"),
+        ("expire-all cart-", "expire-all cart- 60"),
         ("deadline", "deadline cart-42"),
         ("own session/", "own session/ web"),
         ("together add hits 1", "together add hits 1 ; reset old"),

@@ -23,10 +23,9 @@ mod slow {
         assert!(run(&["restore", monday, copy, "--node", "c"]).0);
         let options = ["--data", copy, "--status", "127.0.0.1:0"];
         let mut c = fast("c", &["--data", copy, "--nodes=1"]);
-        c.answers(&[
-            ("set note unique", "ok written"),
-            ("expire-idle session 1", "ok done"),
-        ]);
+        c.answers(&[("set note unique", "ok written")]);
+        let printed = text(copy.as_ref(), &["expire-all", "session", "1"]);
+        assert_eq!(printed, "keys that got a TTL: 1\n");
         c.ask_until("keys", |keys| !keys.contains("session"));
         c.close();
         assert!(c.end().success());

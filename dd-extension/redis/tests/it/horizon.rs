@@ -128,14 +128,48 @@ async fn blocked_move_on_a_lagging_node_keeps_an_extended_key() {
 #[tokio::test(start_paused = true)]
 async fn cut_off_node_makes_writes_wait_once() {
     let [a, b, c] = lan().await;
+    for key in 0..4 {
+        write(&a, &format!("SET k{key} 5 EX {}", 3 + 10 * key)).await;
+    }
     c.cut(&[&a, &b]);
+    sleep(4 * SECOND).await;
     let mut waits = Vec::new();
-    for _ in 0..10 {
-        write(&c, "SET k 5 PX 10").await;
-        waits.push(timed(&c, "INCR k", ":1").await.as_millis());
+    for key in 0..4 {
+        waits.push(timed(&c, &format!("INCR k{key}"), ":1").await.as_millis());
         sleep(10 * SECOND).await;
     }
-    assert_eq!(waits, [2000, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(waits, [2000, 0, 0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn cut_off_node_does_not_clear_an_expired_collection() {
+    let [a, b, c] = lan().await;
+    write(
+        &a,
+        &format!("{CART}\nRPUSH list x\nPFADD seen x\nEXPIRE seen 3"),
+    )
+    .await;
+    c.cut(&[&a, &b]);
+    extend(&a).await;
+    for commands in [
+        "HSET k pear 1",
+        "HDEL k user",
+        "PFADD seen y",
+        "MULTI\nLPOP list\nHSET k pear 1\nEXEC",
+        "RPOPLPUSH list k",
+        r#"EVAL "redis.call('LPOP', 'list') redis.pcall('HSET', 'k', 'pear', 1)" 0"#,
+    ] {
+        let reply = c.ask(commands).await;
+        assert!(
+            reply.starts_with('-') && reply.contains("TRYAGAIN"),
+            "{commands}: {reply}"
+        );
+        assert_eq!(c.ask("LLEN list").await, ":1", "{commands}");
+    }
+    assert_eq!(c.ask("DEL seen\nPFADD seen y").await, ":1");
+    c.heal(&[&a, &b]);
+    sleep(10 * SECOND).await;
+    assert_eq!(c.ask("HSET k pear 1\nHLEN k").await, ":2");
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,8 +177,9 @@ async fn very_slow_link_makes_writes_wait_once() {
     let [_a, _b, c] = lan().await;
     c.set_latency(3 * SECOND);
     let mut waited = Duration::ZERO;
-    for _ in 0..200 {
-        write(&c, "SET k 5 PX 10").await;
+    for _ in 0..20 {
+        write(&c, "SET k 5 PX 1100").await;
+        sleep(1100 * MS).await;
         waited += timed(&c, "INCR k", ":1").await;
     }
     assert_eq!(waited, 2 * SECOND);
@@ -186,10 +221,9 @@ async fn waiting_command_of_a_client_that_left_during_a_pause_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn writes_wait_again_when_a_member_reconnects() {
     let [a, b, c] = lan().await;
-    write(&a, CART).await;
+    write(&a, &format!("{CART}\nSET n 5 EX 3")).await;
     c.cut(&[&a, &b]);
     extend(&a).await;
-    write(&c, "SET n 5 PX 10").await;
     assert_eq!(timed(&c, "INCR n", ":1").await, 2 * SECOND);
     c.set_latency(300 * MS);
     c.heal(&[&a, &b]);
@@ -285,7 +319,7 @@ mod slow {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn rate_limiter_across_regions_waits_once() {
+    async fn rate_limiter_across_regions_never_waits() {
         const REQUESTS: usize = 1200;
         let nodes: [Node; 3] = cluster(StoreConfig::wan()).await;
         nodes.iter().for_each(|node| node.set_latency(100 * MS));
@@ -294,7 +328,7 @@ mod slow {
         let (mut client, mut waits) = (node.connect(), Vec::new());
         for _ in 0..REQUESTS {
             let start = Instant::now();
-            client.ask("INCR k\nEXPIRE k 1 NX").await;
+            client.ask("INCR k\nEXPIRE k 2 NX").await;
             waits.extend(Some(start.elapsed()).filter(|wait| !wait.is_zero()));
             sleep(50 * MS).await;
         }
@@ -302,7 +336,7 @@ mod slow {
         let idle_after = frames_per_minute(node).await;
         println!("{} of {REQUESTS} requests waited: {waits:?}", waits.len());
         println!("frames per idle minute: {idle_before} before, {idle_after} after");
-        assert_eq!(waits, [200 * MS]);
+        assert_eq!(waits, []);
         // Anti-entropy picks its peers at random.
         assert!(idle_after <= idle_before + 10);
         let barriers = node.store.status().unwrap().barriers;

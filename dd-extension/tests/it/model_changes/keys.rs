@@ -2,12 +2,10 @@
 //! it has several, of which the greatest is the latest.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use dd_extension::types::{OrSet, PnCounterMap};
 use dd_extension::{Error, Keys, Store, StoreConfig};
 use dd_testkit::TestCluster;
-use tokio::time::sleep;
 
 use super::{Release, Row, number};
 
@@ -165,23 +163,4 @@ async fn a_cart_has_the_concurrent_changes_of_both_releases() {
     cluster.converged().await;
     let expected = [("fig", 2), ("kiwi", 1), ("plum", 1)].map(|(item, n)| (item.to_owned(), n));
     assert_eq!(quantities(&a, 0).unwrap(), BTreeMap::from(expected));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_active_cart_only_keeps_its_old_items_if_the_idle_timeout_is_removed() {
-    for is_removed in [false, true] {
-        let cluster = TestCluster::start(StoreConfig::default()).await;
-        let a = cluster.store("a");
-        let timeout = Duration::from_secs(10);
-        a.expire_idle(&OLD_CARTS, Some(timeout)).unwrap();
-        add(&a, 0, "apple", false).unwrap();
-        if is_removed {
-            a.expire_idle(&OLD_CARTS, None).unwrap();
-        }
-        for _ in 0..4 {
-            add(&a, 0, "pear", true).unwrap();
-            sleep(timeout / 2).await;
-        }
-        assert_eq!(quantities(&a, 0).unwrap().contains_key("apple"), is_removed);
-    }
 }

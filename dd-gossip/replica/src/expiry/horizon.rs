@@ -186,6 +186,14 @@ impl Replica {
         due.is_some_and(|at| at <= now) && horizon.is_none_or(|it| it.age(now) >= LEAD)
     }
 
+    /// Returns whether enough members have answered `refresh` to believe the deadlines that had
+    /// passed when it began.
+    pub fn has_heard_majority(&self, now: Time, refresh: Refresh) -> bool {
+        let knows_time = self.expiry.clock().knows_time(now, &self.core.peers);
+        self.quorum
+            .has_heard_majority(&self.core, now, refresh, knows_time)
+    }
+
     fn next_read(&self, reads: &HorizonReads, now: Time) -> Option<Time> {
         if !self.expiry.has_deadlines() || !self.is_loaded() || reads.pending.len() == MAX_READS {
             return None;
@@ -199,10 +207,7 @@ impl Replica {
     /// Ends the reads that have completed or timed out, and those that a later one has overtaken.
     fn finish_reads(&mut self, reads: &mut HorizonReads, now: Time) {
         let pending = &mut reads.pending;
-        let is_complete = |(read, _): &(Refresh, Horizon)| {
-            let knows_time = self.expiry.clock().knows_time(now, &self.core.peers);
-            (self.quorum).has_heard_majority(&self.core, now, *read, knows_time)
-        };
+        let is_complete = |(read, _): &(Refresh, Horizon)| self.has_heard_majority(now, *read);
         let mut ended = pending.partition_point(|(_, it)| it.age(now) >= READ_TIMEOUT);
         if let Some(index) = pending.iter().rposition(is_complete) {
             let (_, horizon) = pending[index];

@@ -13,7 +13,7 @@ fn a_node_that_is_loading_refuses_writes_and_leaves_nothing_behind() {
     cluster.run(MINUTE);
     assert_eq!(cluster.state("d").stage, Stage::Loading);
     assert!(cluster.state("d").is_unknown);
-    assert_eq!(cluster.write("d", "early"), Err(UpdateError::ReadOnly));
+    assert_eq!(cluster.write("d", "early"), Err(UpdateError::NotReady));
     assert_eq!(cluster.saved_members("d"), "");
     cluster.kill("def");
     assert_eq!(cluster.members("a"), "abc");

@@ -14,8 +14,8 @@ use crate::{A, B, C, D, run};
 
 /// Number of keys in each batch of sessions.
 const SESSIONS: u64 = 100;
-/// Gives the cart an idle timeout that outlasts a test, but not the error of a wrong clock.
-const LONG_IDLE_TIMEOUT: &str = "expire-idle cart- 1800";
+/// A TTL in seconds that outlasts a test, but not the error of a wrong clock.
+const LONG_TTL: u64 = 1800;
 
 #[test]
 fn a_wrong_clock_loses_nothing() -> Result<()> {
@@ -39,17 +39,18 @@ fn a_wrong_clock_loses_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_paused_node_does_not_expire_a_key_that_others_keep_writing() -> Result<()> {
+fn a_paused_node_does_not_expire_a_key_that_others_keep_extending() -> Result<()> {
     run(|settings| {
         let mut shop = Shop::start(settings)?;
-        shop.cluster.node(A)?.ask("expire-idle cart- 15")?;
+        shop.cart_ttl = 15;
         shop.keep_writing(2)?;
         shop.cluster.node(A)?.signal("STOP")?;
         shop.keep_writing(18)?;
         shop.cluster.node(A)?.signal("CONT")?;
         shop.keep_writing(5)?;
         // The writes end here, and the cart must last for as long as the check takes.
-        shop.cluster.node(A)?.ask(LONG_IDLE_TIMEOUT)?;
+        shop.cart_ttl = LONG_TTL;
+        shop.keep_writing(1)?;
         shop.check()
     })
 }
@@ -83,12 +84,14 @@ fn a_new_node_that_is_killed_during_startup_loses_nothing() -> Result<()> {
     })
 }
 
-/// Three persistent nodes that hold sessions with TTLs, and a cart with an idle timeout.
+/// Three persistent nodes that hold sessions, and a cart that each write extends.
 struct Shop {
     cluster: Cluster,
     sessions: u64,
     /// Number of increments to the cart.
     added: u64,
+    /// The TTL that a write gives the cart, in seconds.
+    cart_ttl: u64,
 }
 
 impl Shop {
@@ -102,11 +105,11 @@ impl Shop {
         })?;
         cluster.spawn_together(&[A, B, C])?;
         cluster.await_connected()?;
-        cluster.node(A)?.ask(LONG_IDLE_TIMEOUT)?;
         let mut shop = Self {
             cluster,
             sessions: 0,
             added: 0,
+            cart_ttl: LONG_TTL,
         };
         shop.log_in(B, "day", 86_400)?;
         shop.log_in(B, "half-hour", 1_800)?;
@@ -133,7 +136,8 @@ impl Shop {
     /// Increments the cart on node b for `seconds`, which leaves time for a wrong decision.
     fn keep_writing(&mut self, seconds: u64) -> Result<()> {
         for _ in 0..seconds {
-            self.cluster.node(B)?.ask("add cart-1 1")?;
+            let write = format!("together add cart-1 1 ; expire cart-1 {}", self.cart_ttl);
+            self.cluster.node(B)?.ask(&write)?;
             self.added += 1;
             sleep(Duration::from_secs(1));
         }

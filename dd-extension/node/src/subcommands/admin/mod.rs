@@ -3,6 +3,7 @@
 
 mod backup_reader;
 mod cluster;
+mod expire;
 mod read;
 mod selectors;
 mod undo;
@@ -12,6 +13,7 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
 
 use self::selectors::DatabaseSelector;
 pub(super) use self::selectors::NodeSelector;
@@ -127,6 +129,18 @@ pub(crate) enum AdminCommand {
         #[command(flatten)]
         node: NodeSelector,
     },
+    /// Gives a TTL to the keys with a prefix that have none, and removes the idle timeout that a
+    /// release up to 0.1.8 has stored for that prefix
+    ExpireAll {
+        /// The prefix, as the problem `idle_timeout_ignored` shows it
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        prefix: String,
+        /// The TTL in seconds
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+        seconds: u32,
+        #[command(flatten)]
+        node: NodeSelector,
+    },
     /// Undoes one node's writes since a given time, on all nodes, and lists the keys. Keys that
     /// other nodes also wrote are left unchanged. The node that runs the command needs --history
     Revert {
@@ -182,6 +196,11 @@ impl AdminCommand {
                 node,
             } => undo::revert(node, name, *since, *dry_run),
             Self::MergeAside { dry_run, node } => undo::merge_aside(node, *dry_run),
+            Self::ExpireAll {
+                prefix,
+                seconds,
+                node,
+            } => expire::expire_all(node, prefix, *seconds),
         };
         done.map(|()| ExitCode::SUCCESS)
     }
