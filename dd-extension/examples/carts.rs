@@ -265,7 +265,9 @@ mod tests {
 
     async fn start(folder: &TempDir) -> TestCluster<StoreConfig> {
         let builder = TestCluster::realistic(StoreConfig::default());
-        builder.data(folder).start().await
+        let cluster = builder.data(folder).start().await;
+        cluster.converged().await;
+        cluster
     }
 
     /// Restarts the nodes one at a time. With `migrates`, each then runs the migration.
