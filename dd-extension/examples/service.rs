@@ -7,8 +7,8 @@
 use axum::{Router, extract::State, http::StatusCode, routing::get};
 use dd_extension::status_page::StatusPage;
 use dd_extension::types::PnCounter;
-use dd_extension::{Cluster, ClusterConfig, DistributedData, Error, Key};
-use dd_extension::{MaxMemory, Stopping, Store, StoreConfig};
+use dd_extension::{Cluster, ClusterConfig, DistributedData, Error, ErrorKind, Key};
+use dd_extension::{Stopping, Store, StoreConfig};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -21,9 +21,8 @@ async fn main() -> Result<(), Error> {
     let mut terminate = signal(SignalKind::terminate())?;
     let shutdown = async move { _ = terminate.recv().await };
     tracing_subscriber::fmt().init();
-    let mut settings = StoreConfig::default();
-    settings.max_memory = Some(MaxMemory::new(500_000_000).without_ceiling());
     let cluster = ClusterConfig::from_env()?;
+    let settings = StoreConfig::default();
     DD.run_until(shutdown, cluster, settings, serve).await
 }
 
@@ -37,12 +36,21 @@ async fn serve(_cluster: Cluster, store: Store, stopping: Stopping) -> Result<()
 fn router(store: Store) -> Router {
     let read = async |store: State<Store>| {
         let hits = store.read(&HITS, |hits| hits.value().to_string());
-        hits.or(Err(StatusCode::SERVICE_UNAVAILABLE))
+        hits.map_err(status)
     };
     let add = async |store: State<Store>| {
         let added = store.update(&HITS, |hits| hits.add(1));
-        added.or(Err(StatusCode::SERVICE_UNAVAILABLE))
+        added.map_err(status)
     };
     let routes = Router::new().route("/hits", get(read).post(add));
     routes.with_state(store)
+}
+
+fn status(error: impl Into<Error>) -> StatusCode {
+    match error.into().kind() {
+        ErrorKind::Unavailable | ErrorKind::Stopped => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorKind::Full => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
 }

@@ -30,7 +30,7 @@ use axum::{Extension, Json, Router};
 use dd_extension::tower::{RateLimitLayer, Sessions, WithoutMajority};
 use dd_extension::types::OrSet;
 use dd_extension::{Budgets, Change, ClusterConfig, DistributedData, Identity, Keys};
-use dd_extension::{Store, StoreConfig, StoreError, StoreStatus};
+use dd_extension::{ErrorKind, Store, StoreConfig, StoreError, StoreStatus};
 use futures::{Stream, StreamExt};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -130,8 +130,7 @@ impl App {
                 .map(|layer| layer.count_locally_after(MAX_WAIT))
         };
         Ok(Self {
-            // A login or logout that no other node has confirmed fails.
-            sessions: Sessions::new(&store).strict(),
+            sessions: Sessions::new(&store),
             per_network: limit(PER_NETWORK, network)?,
             per_user: limit(PER_USER, user)?,
             store,
@@ -271,10 +270,11 @@ struct Problem(StatusCode, String);
 
 impl From<StoreError> for Problem {
     fn from(error: StoreError) -> Self {
-        let status = match &error {
-            StoreError::Stopped | StoreError::OutOfMemory { .. } => StatusCode::SERVICE_UNAVAILABLE,
+        let status = match error.kind() {
+            ErrorKind::Unavailable | ErrorKind::Stopped => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Full => StatusCode::INSUFFICIENT_STORAGE,
             // For example, the key or the value is too long.
-            StoreError::Update(_) => StatusCode::BAD_REQUEST,
+            ErrorKind::Invalid => StatusCode::BAD_REQUEST,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self(status, error.to_string())
@@ -320,6 +320,16 @@ mod tests {
         Ok((dd, App::new(store)?))
     }
 
+    /// Starts both nodes, and waits until they are ready.
+    async fn pair() -> Result<[(DistributedData, App); 2], Box<dyn Error>> {
+        let network = MemoryNetwork::new();
+        let nodes = [node(&network, "a").await?, node(&network, "b").await?];
+        for (_, app) in &nodes {
+            app.store.ready().await?;
+        }
+        Ok(nodes)
+    }
+
     /// Sends a request and returns the response's status code and body.
     async fn ask(app: &App, method: &str, path: &str) -> Result<(u16, String), Box<dyn Error>> {
         let request = Request::builder()
@@ -335,9 +345,7 @@ mod tests {
     // The paused clock skips ahead whenever all tasks are idle, so the test never really waits.
     #[tokio::test(start_paused = true)]
     async fn a_write_on_one_node_is_streamed_by_the_other() -> TestResult {
-        let network = MemoryNetwork::new();
-        let ((_a, here), (_b, there)) = (node(&network, "a").await?, node(&network, "b").await?);
-        there.store.ready().await?;
+        let [(_a, here), (_b, there)] = pair().await?;
         let request = Request::get("/carts/ann/changes").body(Body::empty())?;
         let events = router(there.clone()).oneshot(request).await?;
         let mut events = events.into_body().into_data_stream();
@@ -364,9 +372,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_login_and_a_logout_apply_to_the_other_node() -> TestResult {
-        let network = MemoryNetwork::new();
-        let ((_a, here), (_b, there)) = (node(&network, "a").await?, node(&network, "b").await?);
-        there.store.ready().await?;
+        let [(_a, here), (_b, there)] = pair().await?;
         let login = Request::post("/login/ann").body(Body::empty())?;
         let response = router(here.clone()).oneshot(login).await?;
         let cookie = response.headers()["set-cookie"].to_str()?;
@@ -397,9 +403,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn sessions_slide_and_each_user_has_a_limit() -> TestResult {
-        let network = MemoryNetwork::new();
-        let ((_a, here), (_b, there)) = (node(&network, "a").await?, node(&network, "b").await?);
-        there.store.ready().await?;
+        let [(_a, here), (_b, there)] = pair().await?;
         let (ann, bob) = (log_in(&here, "ann").await?, log_in(&here, "bob").await?);
         // The requests may fall into two windows.
         let mut served = 0;
@@ -419,9 +423,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unknown_cookie_creates_no_session() -> TestResult {
-        let network = MemoryNetwork::new();
-        let ((_a, app), _b) = (node(&network, "a").await?, node(&network, "b").await?);
-        app.store.ready().await?;
+        let [(_a, app), _b] = pair().await?;
         for (path, status) in [("/carts/ann", 200), ("/me", 401), ("/nothing", 404)] {
             let request = Request::get(path).header("cookie", "id=AQAAAAAAAAAAAAAAAAAAAA");
             let response = router(app.clone()).oneshot(request.body(Body::empty())?);
@@ -429,6 +431,17 @@ mod tests {
         }
         let view = app.store.by_bytes().view();
         assert_eq!(view.values(0).page(b"session/", None, 9).len(), 0);
+        Ok(())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_loading_node_does_not_show_an_empty_cart() -> TestResult {
+        let (_a, app) = node(&MemoryNetwork::new(), "a").await?;
+        let problem = show(State(app), Path("ann".to_owned())).await.err();
+        assert_eq!(
+            problem.map(|it| it.0),
+            Some(StatusCode::SERVICE_UNAVAILABLE)
+        );
         Ok(())
     }
 
@@ -448,7 +461,7 @@ mod tests {
 
     #[tokio::test]
     async fn shutdown_closes_the_streams_and_then_the_server() -> TestResult {
-        let (dd, app) = node(&MemoryNetwork::new(), "a").await?;
+        let [(dd, app), _b] = pair().await?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
