@@ -15,7 +15,7 @@ use crate::history::{History, Write};
 use crate::process::Process;
 use crate::resp::{Connection, Value};
 use crate::waits::{NOT_PROMPT, OVERDUE, Request, SAVE_COMMANDS, TIME_PER_COMMAND};
-use crate::world::World;
+use crate::world::{Phase, World};
 
 /// Time after which a client gives up on a command and closes its connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -294,6 +294,16 @@ impl Client {
             let write = &writes[*index];
             let excuse = self.history.risk(write);
             world.expect_unless(excuse, world.has_survived(*event), WRITE_LOST, write);
+        }
+    }
+
+    /// Waits until the very moment at which the client's node has started, or until the faults end.
+    pub(crate) async fn until_ready(&self) {
+        let world = self.world();
+        let is_ready = || (world.process(self.node)).is_some_and(|it| it.ready_at.get().is_some());
+        while !is_ready() && world.phase.get() == Phase::Running {
+            // The timeout notices the end of the faults, and a stray that has merged.
+            _ = timeout(DELIVERY_TIME, world.became_ready.notified()).await;
         }
     }
 

@@ -45,6 +45,7 @@ impl World {
     pub(crate) fn put_back(&self, node: usize, copy: &DirectoryCopy) {
         let machine = &self.machines[node];
         machine.disk.put_back(copy.store.clone());
+        machine.to_load.take();
         write_files(&machine.directory, &copy.others).expect("failed to write the data directory");
     }
 

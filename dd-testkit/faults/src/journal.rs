@@ -58,6 +58,10 @@ impl Journal {
         }
     }
 
+    pub(crate) fn counted(&self, name: &str) -> u64 {
+        self.report.borrow().counts.get(name).copied().unwrap_or(0)
+    }
+
     /// Announces the checks of `scope`, so that a campaign notices those that never run.
     pub(crate) fn declare(&self, scope: &'static str, failures: &[&'static str]) {
         let checks = &mut self.report.borrow_mut().checks;

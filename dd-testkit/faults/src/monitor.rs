@@ -45,6 +45,7 @@ pub(crate) async fn run(world: Rc<World>) {
         }
         for node in world.running_nodes() {
             world.update_health(node);
+            world.update_completeness(node);
             world.record_generation(node);
             world.check_start_time(node, SAMPLE_INTERVAL);
             let event = world.latest_event(node);

@@ -69,7 +69,7 @@ impl World {
     }
 
     /// Returns `true` if the members may not have listed `node` when its `process` started.
-    fn may_have_departed(&self, node: usize, process: &Process) -> bool {
+    pub(crate) fn may_have_departed(&self, node: usize, process: &Process) -> bool {
         let machine = &self.machines[node];
         let has_spares = self.running_nodes().iter().any(|it| *it >= self.size);
         let absence = process.started_at - self.convergence_before(process.started_at);

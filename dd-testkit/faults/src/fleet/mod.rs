@@ -53,7 +53,7 @@ use self::transport::Starved;
 use self::volume::Volume;
 use crate::journal::{CLUSTER, Journal};
 use crate::run::in_virtual_time;
-use crate::{Report, judge};
+use crate::{Report, judge, loads};
 
 /// The configured size, which is the minimum.
 const NODES: usize = 3;
@@ -157,7 +157,12 @@ impl Fleet {
         spawn_local(network.clone().maintain_connections());
         let journal = Journal::new(seed);
         journal.log(format!("{manifest:?}, latency {latency:?}"));
-        for checks in [pods::CHECKS, service::CHECKS, recovery::CHECKS] {
+        for checks in [
+            loads::CHECKS,
+            pods::CHECKS,
+            service::CHECKS,
+            recovery::CHECKS,
+        ] {
             journal.declare(CLUSTER, checks);
         }
         if manifest.has_ordinals {

@@ -294,6 +294,8 @@ impl Fleet {
         // As in a real service, the campaign runs until the store stops.
         let (fleet, leader) = (self.clone(), Rc::clone(pod));
         spawn_local(async move { leader.host.run(fleet.campaign(&leader)).await });
+        let (fleet, reader) = (self.clone(), Rc::clone(pod));
+        spawn_local(async move { reader.host.run(fleet.read_until_ready(&reader)).await });
         if pod.manifest.has_ordinals {
             self.open_port(pod, &node.store);
             let (fleet, called) = (self.clone(), Rc::clone(pod));

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 use std::time::Duration;
 
 use dd_primary::{FencingToken, Role};
@@ -12,6 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::pods::Pod;
 use super::{Fleet, POLL_INTERVAL};
+use crate::loads::{Expected, Readers, write_marker};
+use crate::waits::MAX_HORIZON_WAIT;
 
 /// The number of writes of each process.
 const WRITES: Keys<PnCounter> = Keys::with_prefix("writes/");
@@ -20,6 +23,8 @@ const BALLAST: Keys<LwwRegister<String>> = Keys::with_prefix("ballast/");
 const BALLAST_KEYS: u64 = 300;
 const SESSIONS: Keys<LwwRegister<u64>> = Keys::with_prefix("sessions/");
 const SESSION_TTL: Duration = Duration::from_secs(3);
+/// Counters that are updated again after they have expired.
+const VISITS: Keys<PnCounter> = Keys::with_prefix("visits/");
 pub(super) const ONLINE: OwnedKeys<PnCounter> = Keys::owned("online/");
 /// Each job may run once, in a window that outlasts the run.
 pub(super) const JOBS: Budgets = Budgets::every(Duration::from_secs(1 << 32), 1, "jobs/");
@@ -41,6 +46,7 @@ const TOKEN_FELL: &str = "a token was confirmed after a greater one";
 const JOB_RAN_TWICE: &str = "a job ran twice";
 const READY_WITHOUT_DATA: &str = "a pod became ready without the data";
 const WROTE_WHILE_LOADING: &str = "a pod created an event while it was loading";
+const UNCONFIRMED: &str = "a pod next to a majority refused to update an expired key";
 pub(super) const CHECKS: &[&str] = &[
     MAJORITY_FAILED,
     READ_MISSED,
@@ -49,6 +55,7 @@ pub(super) const CHECKS: &[&str] = &[
     JOB_RAN_TWICE,
     READY_WITHOUT_DATA,
     WROTE_WHILE_LOADING,
+    UNCONFIRMED,
 ];
 
 pub(super) type Period = RangeInclusive<Duration>;
@@ -83,6 +90,7 @@ impl Fleet {
                 let written = store.update(&BALLAST.key(key), |it| it.set(&value));
                 written.expect("the pod serves");
             }
+            write_marker(store);
         };
         pod.host.run(write).await;
         self.ballast.replace(pod.own_events());
@@ -123,6 +131,53 @@ impl Fleet {
         }
     }
 
+    /// Reads from `pod` in every way, from the start of its store until it is ready.
+    pub(super) async fn read_until_ready(&self, pod: &Pod) {
+        let Some(mut readers) = pod.store().and_then(Readers::new) else {
+            return;
+        };
+        let may_be_loading = !self.has_complete_volume(pod);
+        while let Some(answers) = readers.next().await {
+            let expected = Expected {
+                may_be_loading,
+                has_data: self.has_loaded(pod),
+                needs_marker: !self.ballast.borrow().is_empty(),
+                loss: self.loss_of_all_data(self.history.ballast_at.get()),
+            };
+            for answer in answers {
+                answer.check(&self.journal, pod.number, &expected);
+            }
+            if pod.serves() {
+                return;
+            }
+        }
+    }
+
+    /// Returns true if the previous process on the volume of `pod` has had writes confirmed as a
+    /// member, and can't have left or been removed.
+    fn has_complete_volume(&self, pod: &Pod) -> bool {
+        let is_earlier = |it: &Pod| it.name == pod.name && it.number < pod.number;
+        self.pods_where(is_earlier).last().is_some_and(|previous| {
+            let volumes = previous.volume.as_ref().zip(pod.volume.as_ref());
+            let confirmed = self.history.confirmed.borrow();
+            volumes.is_some_and(|(a, b)| Rc::ptr_eq(a, b))
+                && previous.is_named()
+                && confirmed
+                    .get(&previous.number)
+                    .is_some_and(|it| it.len() > 1)
+                && self.doubt_about_writes().is_none()
+        })
+    }
+
+    /// Counts a visit of `user`, whose earlier ones may have expired.
+    fn count_visit(&self, pod: &Pod, store: &Store, user: u64) -> Result<(), StoreError> {
+        let counted = store.update_with_ttl(&VISITS.key(user), SESSION_TTL, |it| it.add(1));
+        let is_refused = counted == Err(StoreError::ExpiryUnconfirmed);
+        let excuse = self.obstacle_to_majority(self.now().saturating_sub(MAX_HORIZON_WAIT));
+        (self.journal).expect_unless(excuse, !is_refused, UNCONFIRMED, pod.number);
+        if is_refused { Ok(()) } else { counted }
+    }
+
     /// Counts a write of `pod`, and returns their number.
     fn write(&self, pod: &Pod, store: &Store) -> Result<i128, StoreError> {
         store.update(&WRITES.key(pod.number as u64), |it| it.add(1))?;
@@ -136,6 +191,7 @@ impl Fleet {
     async fn handle_request(&self, pod: &Pod, store: &Store) {
         let (began, user) = (self.now(), self.rng.borrow_mut().below(20) as u64);
         let written = (store.update_with_ttl(&SESSIONS.key(user), SESSION_TTL, |it| it.set(&user)))
+            .and(self.count_visit(pod, store, user))
             .and(self.write(pod, store));
         let count = written.expect("a pod that has served accepts writes");
         let confirmed = store.confirmed(Consistency::majority()).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use dd_documents::{DocumentError, Documents};
 use dd_store::types::{Causal, OrSet, ReplicaId};
 use dd_store::{Consistency, Store, StoreError};
+use futures::FutureExt;
 
 use super::Workload;
 use super::web_sessions::{PerProcess, power_loss};
@@ -81,7 +82,9 @@ impl SyncedDocuments {
         let updated = device.update(|items| items.insert(&item));
         updated.expect("the item is small");
         for _ in 0..MAX_REQUESTS {
-            let response = node.sync(&name, &at.to_string(), &device.sync_message("server"));
+            let request = device.sync_message("server");
+            let response = node.sync(&name, &at.to_string(), &request).now_or_never();
+            let response = response.expect("a simulated host answers at once");
             if [Err(DocumentError::Deleted), Err(STOPPED)].contains(&response) {
                 return false;
             }

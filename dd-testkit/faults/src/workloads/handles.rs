@@ -11,6 +11,7 @@ use dd_store::types::{Crdt, PnCounter};
 use dd_store::{Cached, Consistency, CounterHandle, Key, Store, StoreError};
 
 use super::Workload;
+use super::extended_keys::UNCONFIRMED;
 use crate::client::{Client, Interrupted, Step};
 use crate::history::{History, Write};
 use crate::process::Process;
@@ -133,7 +134,18 @@ impl Server {
     ) -> Result<(), StoreError> {
         let (history, key) = (&client.history, key(counter));
         let expected = self.get(client, store, counter)? + i128::from(INCREMENTS);
-        increment(&self.counters[counter])?;
+        let added = increment(&self.counters[counter]);
+        if counter > DRAINED {
+            let (world, is_refused) = (client.world(), added == Err(StoreError::ExpiryUnconfirmed));
+            // A deadline from a node that was out of reach can arrive when it has already passed.
+            let excuse = (world.lack_of_horizon(client.node, world.now()))
+                .or_else(|| world.separation_from_any(client.node, world.now()));
+            client.expect_unless(excuse, !is_refused, UNCONFIRMED, &key);
+            if is_refused {
+                return Ok(());
+            }
+        }
+        added?;
         let index = record(history, client.node, "add", counter, INCREMENTS);
         client.world().count("handle writes", 1);
         match choice {
@@ -215,6 +227,7 @@ impl Workload for Handles {
         "a read lacks an increment",
         "counted twice",
         "lost increments",
+        UNCONFIRMED,
     ];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {

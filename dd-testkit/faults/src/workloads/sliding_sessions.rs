@@ -25,6 +25,7 @@ const RECENT_LOGINS: usize = 8;
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(2);
 
 const FAILED: &str = "a request failed";
+const UNDECIDED: &str = "a load failed next to a majority";
 const ENDED: &str = "a session ended although it was extended";
 const OUTLIVED: &str = "an idle session did not expire";
 
@@ -103,10 +104,9 @@ impl SlidingSessions {
         self.stores.of(client, store, || Sessions::new(store))
     }
 
-    /// Logs in as a handler does: deletes the session of an unknown cookie, and creates a new one.
+    /// Logs in a user who has no cookie.
     async fn log_in(&self, client: &Client, store: &Store) {
-        let sessions = self.sessions(client, store).keep_cookies();
-        served(client, sessions.delete(&Id(0))).await;
+        let sessions = self.sessions(client, store);
         let created_at = client.world().now();
         let mut record = Record {
             id: Id(0),
@@ -127,9 +127,12 @@ impl SlidingSessions {
         let (world, sessions) = (client.world(), self.sessions(client, store));
         let Login { id, created_at, .. } = self.logins.borrow()[index];
         let start = world.now();
-        let Some(loaded) = served(client, sessions.load(&id)).await else {
-            return;
-        };
+        let outcome = sessions.load(&id).await;
+        // Only a majority can tell that a session is unknown. After a wait has failed, a node fails
+        // such loads at once until it has reached a majority again.
+        let excuse = world.lack_of_voters(client.node, start.saturating_sub(DELIVERY_TIME));
+        client.expect_unless(excuse, outcome.is_ok(), UNDECIDED, outcome.as_ref().err());
+        let loaded = outcome.ok().flatten();
         self.logins.borrow()[index].check(client, start, loaded.is_some());
         let now = world.now();
         if let Some(mut record) = loaded.filter(|_| now < created_at + ACTIVE_TIME) {
@@ -146,7 +149,7 @@ impl SlidingSessions {
 impl Workload for SlidingSessions {
     type Session = ();
 
-    const CHECKS: &[&str] = &[FAILED, ENDED, OUTLIVED];
+    const CHECKS: &[&str] = &[FAILED, UNDECIDED, ENDED, OUTLIVED];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let count = self.logins.borrow().len();

@@ -1,4 +1,5 @@
-//! Through the tower session store: connected nodes see each login, and no save undoes a logout.
+//! Through the tower session store: connected nodes see each login, and no save undoes a logout
+//! or another request's change.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,6 +31,7 @@ const ACCEPTED: &str = "a connected node accepted a session after its logout";
 const UNDONE: &str = "a confirmed logout was undone";
 const LOST: &str = "a confirmed login was lost";
 const COOKIE_DELETED: &str = "a valid cookie was treated as logged out";
+const REVERTED: &str = "a slow request undid a confirmed change";
 const WAITED_AGAIN: &str = "a change waited for a member that had missed a login";
 
 /// A session whose creation a majority has confirmed.
@@ -40,6 +42,22 @@ struct Login {
     may_have_ended: bool,
     /// The node and the time of a confirmed logout.
     logout: Option<(usize, RangeInclusive<Duration>)>,
+    /// The number that each node has last saved in its own entry, if that was confirmed. It only grows.
+    entries: BTreeMap<usize, u64>,
+    /// Number of saves that have begun, and have not succeeded.
+    open_saves: usize,
+    /// Why a save may have lacked an earlier one. The later then wins as a whole.
+    conflict: Option<Excuse>,
+}
+
+impl Login {
+    /// Returns why the client's node may lack some of the `entries`.
+    fn lack_of_entries(&self, client: &Client) -> Option<Excuse> {
+        let (world, since) = (client.world(), *self.during.start());
+        let separation = |node: &usize| world.separation(*node, client.node, since);
+        self.conflict
+            .or_else(|| self.entries.keys().find_map(separation))
+    }
 }
 
 #[derive(Default)]
@@ -97,10 +115,12 @@ async fn served<T, E: Debug>(
 }
 
 impl WebSessions {
+    fn default_sessions(&self, client: &Client, store: &Store) -> Sessions {
+        self.stores.of(client, store, || Sessions::new(store))
+    }
+
     fn sessions(&self, client: &Client, store: &Store) -> Sessions {
-        self.stores
-            .of(client, store, || Sessions::new(store))
-            .strict()
+        self.default_sessions(client, store).strict()
     }
 
     /// Checks the duration of a change that began at `start` and has just finished.
@@ -131,11 +151,11 @@ impl WebSessions {
         client.expect_unless(excuse, world.now() < start + STALENESS, WAITED_AGAIN, start);
     }
 
-    /// Loads a session with `keep_cookies`, which may fail but must not deny a live session.
+    /// Loads a session without `strict`, which may fail but must not deny a live session.
     async fn present_cookie(&self, client: &Client, store: &Store, index: usize) {
-        let sessions = self.stores.of(client, store, || Sessions::new(store));
+        let sessions = self.default_sessions(client, store);
         let id = self.logins.borrow()[index].id;
-        let is_denied = matches!(sessions.keep_cookies().load(&id).await, Ok(None));
+        let is_denied = matches!(sessions.load(&id).await, Ok(None));
         let login = &self.logins.borrow()[index];
         if !login.may_have_ended {
             let excuse = power_loss(client, &login.during);
@@ -162,6 +182,9 @@ impl WebSessions {
                 during: start..=client.world().now(),
                 may_have_ended: false,
                 logout: None,
+                entries: BTreeMap::new(),
+                open_saves: 0,
+                conflict: None,
             });
             client.world().count("logins", 1);
         }
@@ -170,7 +193,8 @@ impl WebSessions {
     async fn log_out(&self, client: &Client, store: &Store, index: usize) {
         let (start, id) = (client.world().now(), self.logins.borrow()[index].id);
         self.logins.borrow_mut()[index].may_have_ended = true;
-        let sessions = self.sessions(client, store);
+        // A logout that succeeds is confirmed, even if the store is not strict.
+        let sessions = self.default_sessions(client, store);
         if served(client, sessions.delete(&id)).await.is_some() {
             let logout = (client.node, start..=client.world().now());
             self.logins.borrow_mut()[index].logout.get_or_insert(logout);
@@ -195,15 +219,41 @@ impl WebSessions {
             let excuse = lacks_voters.or(power_loss(client, &login.during));
             client.expect_unless(excuse, loaded.is_some(), MISSED, &login);
         }
-        if let Some(mut record) = loaded {
-            sleep(delay).await;
-            let now = world.now();
-            record
-                .data
-                .insert("seen".to_owned(), now.as_secs_f64().into());
-            let is_saved = served(client, sessions.save(&record)).await.is_some();
-            self.check_wait(client, store, now);
-            world.count("session saves", u64::from(is_saved));
+        let Some(record) = loaded else {
+            return;
+        };
+        if !login.entries.is_empty() {
+            let saved = |node: &usize| record.data.get(&format!("n{node}"))?.as_u64();
+            let has_all = (login.entries.iter()).all(|(node, it)| saved(node) >= Some(*it));
+            let excuse = self.logins.borrow()[index].lack_of_entries(client);
+            client.expect_unless(excuse, has_all, REVERTED, (&login, &record.data));
+        }
+        sleep(delay).await;
+        self.save(client, store, index, record).await;
+    }
+
+    /// Changes the entry of the client's node in `record`, which may be outdated, and saves it.
+    async fn save(&self, client: &Client, store: &Store, index: usize, mut record: Record) {
+        let (start, node) = (client.world().now(), client.node);
+        let number = start.as_millis() as u64;
+        record.data.insert(format!("n{node}"), number.into());
+        {
+            let login = &mut self.logins.borrow_mut()[index];
+            let overlap = (login.open_saves > 0).then_some("two nodes saved a session at once");
+            login.conflict = login.lack_of_entries(client).or(overlap);
+            login.open_saves += 1;
+        }
+        let sessions = self.sessions(client, store);
+        let is_saved = served(client, sessions.save(&record)).await.is_some();
+        self.check_wait(client, store, start);
+        client.world().count("session saves", u64::from(is_saved));
+        let login = &mut self.logins.borrow_mut()[index];
+        if is_saved {
+            login.open_saves -= 1;
+            // A save of a session that has ended succeeds too, but writes nothing.
+            if !login.may_have_ended {
+                login.entries.insert(node, number);
+            }
         }
     }
 }
@@ -218,6 +268,7 @@ impl Workload for WebSessions {
         UNDONE,
         LOST,
         COOKIE_DELETED,
+        REVERTED,
         WAITED_AGAIN,
     ];
 

@@ -5,6 +5,8 @@ use std::time::Duration;
 use dd_fault_test::{Connection, Scenario, Script, Value};
 use tokio::time::Instant;
 
+use crate::numbered;
+
 #[test]
 fn a_node_that_is_paused_across_a_deadline_keeps_extended_keys() {
     Scenario::new(3).run(async |cluster| {
@@ -74,13 +76,15 @@ fn a_node_that_is_cut_off_across_a_deadline_announces_only_expired_keys() {
 #[test]
 fn only_the_first_write_to_an_expired_key_waits_on_a_cut_off_node() {
     Scenario::new(3).run(async |cluster| {
+        cluster.call(0, &numbered(15, "SET count:{} 5 EX 3")).await;
         cluster.isolate(&[0]);
+        cluster.wait(3).await;
         let mut waited = Duration::ZERO;
-        for _ in 0..15 {
-            cluster.call(0, "SET count 5 PX 10").await;
+        for key in 0..15 {
             cluster.wait(1).await;
             let start = Instant::now();
-            assert_eq!(cluster.call(0, "INCR count").await.item(), 1);
+            let count = cluster.call(0, &format!("INCR count:{key}")).await;
+            assert_eq!(count.item(), 1);
             waited += start.elapsed();
         }
         assert_eq!(waited, Duration::from_secs(2));
@@ -160,4 +164,48 @@ fn a_clock_correction_reports_the_keys_that_disappear_or_return() {
             assert_invalidated(cluster, client, &cached).await;
         });
     }
+}
+
+/// Runs `workload` while node 2 is cut off for longer than a short TTL. Returns the run's `count`.
+fn cut_off_during(workload: &'static str, count: &str) -> u64 {
+    let mut counted = 0;
+    Scenario::new(3).run(async |cluster| {
+        cluster.start_workload(workload);
+        cluster.wait(8).await;
+        cluster.isolate(&[2]);
+        cluster.wait(12).await;
+        cluster.heal();
+        cluster.wait(5).await;
+        counted = cluster.count(count);
+    });
+    counted
+}
+
+#[test]
+fn a_later_deadline_overrides_the_ttl_of_a_cut_off_node() {
+    assert!(cut_off_during("bans", "unseen TTLs overridden") > 0);
+}
+
+#[test]
+fn updates_on_a_cut_off_node_spare_extended_sets() {
+    assert!(cut_off_during("carts", "updates of expired keys refused") > 0);
+}
+
+#[test]
+fn commands_on_a_cut_off_node_spare_extended_hashes() {
+    assert!(cut_off_during("extensions", "updates of expired keys refused") > 0);
+}
+
+#[test]
+fn a_restarted_node_updates_expired_keys_as_soon_as_it_is_ready() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.start_workload("carts");
+        for node in 0..3 {
+            cluster.wait(6).await;
+            cluster.stop(node).await;
+            cluster.wait(4).await;
+            cluster.start(node);
+        }
+        cluster.wait(2).await;
+    });
 }

@@ -15,6 +15,7 @@ mod jobs;
 mod kept_values;
 mod lasting_faults;
 mod leadership;
+mod loads;
 mod memory;
 mod mode_changes;
 mod new_nodes;
@@ -155,6 +156,7 @@ fn promises_hold_under_faults() {
             "messages received",
             "presence changes",
             "primary replies",
+            "reads refused during a load",
             "recorded primary calls",
             "throttle grants",
             "tickets sold",
@@ -162,6 +164,8 @@ fn promises_hold_under_faults() {
             assert!(campaign.count(name) > 50, "too few {name}");
         }
         assert!(campaign.count("campaigns cancelled") > 0);
+        assert!(campaign.count("unseen TTLs overridden") > 0);
+        assert!(campaign.count("updates of expired keys refused") > 0);
         assert!(campaign.count("leader tasks failed") > 0);
         assert!(campaign.count("wiped nodes reconciled") > 0);
         assert!(campaign.count("runs with old names") > 0);

@@ -7,7 +7,7 @@ use crate::numbered;
 
 const KEYS: u64 = 100;
 /// Seconds in which nodes with the usual timing seal whatever they are going to seal.
-const SEAL_SECS: u64 = 100;
+pub(crate) const SEAL_SECS: u64 = 100;
 
 /// Writes [`KEYS`] keys that start with `prefix` on `node`.
 async fn fill(cluster: &mut Script, node: usize, prefix: &str) {

@@ -38,8 +38,8 @@ async fn fill_cart(cluster: &Script) {
 async fn removal(cluster: &Script) -> (bool, i128) {
     let stored = async |store: &Store| {
         let snapshot = store.by_bytes().view();
-        let key = CART.as_str().as_bytes();
-        snapshot.values(0).view::<PnCounter>(key).value()
+        let values = snapshot.values(0);
+        values.view::<PnCounter>(CART.as_str().as_bytes()).value()
     };
     let items = cluster.with_store(0, stored).await;
     (member(cluster, 2).await.may_return, items)

@@ -3,6 +3,8 @@
 //! The figures are per *delivered write*, which is one write that reaches one other pod. They would
 //! be the same for any number of pods if nothing but the number of receivers grew.
 
+pub mod horizon;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -88,6 +90,8 @@ pub fn write(load: Load, pods: usize) -> Result<Costs, String> {
 
 struct Fleet {
     load: Load,
+    /// Whether the pods read ahead of deadlines, as the store does.
+    renews_horizon: bool,
     now: Time,
     pods: Vec<Pod>,
     /// The names of the pods, which are sorted.
@@ -139,6 +143,7 @@ impl Fleet {
         }
         let mut fleet = Self {
             load,
+            renews_horizon: true,
             now: Time::ZERO,
             names: pods.iter().map(|pod| pod.replica.node().clone()).collect(),
             pods,
@@ -206,6 +211,7 @@ impl Fleet {
         if pod.replica.poll_timeout() <= now {
             pod.replica.handle_timeout(now);
         }
+        let renewal = self.renews_horizon.then(|| pod.replica.renew_horizon(now));
         let ready = pod.replica.ready_peers();
         let ready = Vec::from_iter(ready.filter_map(|peer| self.names.binary_search(peer).ok()));
         let mut sent = Vec::new();
@@ -217,7 +223,8 @@ impl Fleet {
             }
         }
         while pod.replica.poll_event().is_some() {}
-        let due = (pod.replica.poll_timeout()).max(now + Duration::from_micros(1));
+        let due = (renewal.flatten().into_iter()).fold(pod.replica.poll_timeout(), Time::min);
+        let due = due.max(now + Duration::from_micros(1));
         if due < pod.timer || pod.timer <= now {
             pod.timer = due;
             self.schedule(due, at, Event::Timer);

@@ -8,6 +8,7 @@ mod costs;
 mod exhaust;
 mod expiry;
 mod healthy_nodes;
+mod horizon;
 mod machines;
 mod oracle;
 mod readers;
