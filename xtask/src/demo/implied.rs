@@ -55,7 +55,7 @@ pub(super) fn check(line: &str) -> Result<()> {
         Command::Together(all) if all.iter().any(|one| matches!(one, Command::Expire(..))) => {
             bail!("\"expire\" {TIMING_DEPENDENT}")
         }
-        Command::Expire(..) | Command::ExpireIdle(..) | Command::Own(..) => {
+        Command::Expire(..) | Command::ExpireAll(..) | Command::Own(..) => {
             bail!("{verb:?} {TIMING_DEPENDENT}")
         }
         Command::Get(_)
