@@ -7,16 +7,9 @@
 
 use rustls::{ClientConfig, ServerConfig};
 
+/// These calls panic if our crates enable a second provider of rustls.
 #[test]
-fn installing_a_default_provider_prevents_the_panic() {
-    let without_default = std::panic::catch_unwind(ServerConfig::builder);
-    assert!(
-        without_default.is_err(),
-        "rustls no longer panics: remove the advice from the README and the guides"
-    );
-
-    let installed = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    assert!(installed.is_ok());
+fn an_application_needs_to_choose_no_provider() {
     ServerConfig::builder();
     ClientConfig::builder();
 }

@@ -28,7 +28,7 @@ pub type Digest = [u8; 20];
 
 /// Returns the SHA-1 digest of `text`.
 pub fn digest(text: &[u8]) -> Digest {
-    let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
     let mut bytes = Digest::default();
     bytes.copy_from_slice(digest.as_ref());
     bytes

@@ -13,10 +13,10 @@
 use std::borrow::Cow;
 use std::ops::Bound;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use dd_gossip::{Database, KeyForm, MAX_KEY, Values};
 use dd_redis_protocol::ErrorReply;
 use dd_redis_types::number::integer;
-use ring::digest::{SHA256, digest};
 
 use crate::keyspace::stored::Stored;
 

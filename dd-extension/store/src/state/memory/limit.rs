@@ -2,6 +2,9 @@
 
 use std::ptr;
 
+use crdt_core::holds;
+
+use crate::state::memory::available::available_memory;
 use crate::state::memory::policy::{DEFAULT_CEILING_FACTOR, MIN_CEILING};
 
 /// The memory limit of a store. See [`StoreConfig::max_memory`](crate::StoreConfig::max_memory).
@@ -58,6 +61,34 @@ impl MaxMemory {
             release: None,
             in_use: None,
         }
+    }
+
+    /// Turns the limit and the ceiling off. One writer can then fill the memory of every node, and
+    /// a cluster without disks loses its data when they are killed.
+    pub const fn unlimited() -> Self {
+        Self::new(u64::MAX).without_ceiling()
+    }
+
+    /// Returns the settings that apply for the `configured` ones, or `None` if there is no limit.
+    pub(crate) fn resolve(configured: Option<Self>) -> Option<Self> {
+        if let Some(max) = configured {
+            return (max != Self::unlimited()).then_some(max);
+        }
+        // A simulation must not depend on the machine that runs it.
+        if dd_host::current().is_some() || !holds!("memory-is-limited-by-default") {
+            return None;
+        }
+        let Some(available) = available_memory() else {
+            log!(
+                warn,
+                "the size of this machine's memory is unknown, so the store has no memory limit: \
+                 set `StoreConfig::max_memory`"
+            );
+            return None;
+        };
+        // A store can take three times its data, and the application needs the rest.
+        let max = Self::new(available / 4).without_ceiling();
+        Some(max.with_fallback(available / 5 * 4))
     }
 
     /// Sets the resident memory in bytes that the whole process must stay below, such as the limit
