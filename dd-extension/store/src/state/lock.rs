@@ -1,6 +1,6 @@
 //! The read-write lock for the replica, and for other state that an application's thread can hold
-//! for long and take again at once: a document, or the refresh of a shared cached value. The
-//! mutexes of `std` and `parking_lot` would let such a thread starve all others.
+//! for long and take again at once: a document, a lease, or the refresh of a shared cached value.
+//! The mutexes of `std` and `parking_lot` would let such a thread starve all others.
 //!
 //! It is the lock of `std`, because that of `parking_lot` calls `sched_yield` several times before it
 //! sleeps. On a saturated machine, each call gives up a time slice, and the driver has long taken the

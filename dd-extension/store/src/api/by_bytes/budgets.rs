@@ -37,7 +37,7 @@ impl ByteStore {
     /// no attempt was started, for example because one is already in progress.
     pub fn claim_ahead(&self, budget: &Budget, needed: u64, wanted: u64) -> bool {
         let store = &self.0.inner;
-        store.request(&mut store.lease(budget).lock(), needed, wanted)
+        store.request(&mut store.lease(budget).write(), needed, wanted)
     }
 
     /// Returns the number of units that are leased to this node or to no node, and the time left in
