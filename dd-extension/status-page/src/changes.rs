@@ -27,7 +27,8 @@ use tokio::time::{sleep, timeout};
 
 pub(super) use self::encoder::Encoder;
 use self::event_id::EventId;
-use super::routes::RequestError;
+use super::probes::check_loaded;
+use super::routes::{RequestError, loaded_view};
 
 /// Maximum number of concurrent change feed clients.
 pub const MAX_FEEDS: usize = 16 * 1024;
@@ -123,7 +124,8 @@ struct FeedWriter {
     text: Vec<u8>,
 }
 
-/// The feed has ended because the client disconnected or was evicted, or the store was stopped.
+/// The feed has ended because the client disconnected or was evicted, or because the store was
+/// stopped or has begun to load.
 struct FeedClosed;
 
 impl FeedWriter {
@@ -211,7 +213,7 @@ impl FeedWriter {
         self.text.extend_from_slice(b"event: reset\ndata: {}\n\n");
         let mut after = None::<Name>;
         loop {
-            let page = self.store.by_bytes().view();
+            let page = loaded_view(&self.store).map_err(|_| FeedClosed)?;
             let page = page.keys(&self.prefix, after.as_deref(), KEYS_PER_PAGE);
             for key in &page {
                 self.send_key(key).await?;
@@ -228,7 +230,7 @@ impl FeedWriter {
             return Err(FeedClosed);
         }
         let event = self.encoder.key_event(&self.store, key).await;
-        let event = event.map_err(|_| FeedClosed)?;
+        let event = event.ok_or(FeedClosed)?;
         if event.len() > CHUNK_SIZE {
             // All feeds share the memory of this event, so don't copy it into the buffer.
             self.flush().await?;
@@ -243,6 +245,7 @@ impl FeedWriter {
 
     /// Sends the buffered events, followed by the ID from which the client can resume.
     async fn send_event_id(&mut self, client_context: &Context) -> Result<(), FeedClosed> {
+        check_loaded(&self.store).map_err(|_| FeedClosed)?;
         let event = self.encoder.id_event(client_context);
         self.text.extend_from_slice(&event);
         self.has_event_id = true;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crdt_core::holds;
 use dd_listen::{Listeners, Secrets, is_reserved, listen};
 use dd_store::Store;
 use http_body_util::{Either, Full};
@@ -23,6 +24,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::changes::{Encoder, Feed, MAX_FEEDS};
+use super::probes::check_loaded;
 use super::query::parameter;
 use super::routes::{self, Paths, Reply, RequestError};
 
@@ -64,12 +66,16 @@ pub struct StatusPage {
 impl StatusPage {
     /// Serves the status page on the TCP `address`. Port 0 picks a free port.
     ///
+    /// The page shows all keys and values to anyone who reaches it, so `address` must be a loopback
+    /// address. Use a tunnel or an authenticating proxy to see it from another machine.
+    ///
     /// Must be called from within a tokio runtime.
     ///
     /// # Errors
     ///
-    /// Fails if `address` cannot be bound.
+    /// Fails if `address` is not a loopback address, or cannot be bound.
     pub async fn serve(store: Store, address: SocketAddr) -> io::Result<Self> {
+        require_loopback(address)?;
         Self::serve_on(store, listen(address)?)
     }
 
@@ -78,18 +84,13 @@ impl StatusPage {
     ///
     /// # Errors
     ///
-    /// Fails if the listener's local address cannot be determined.
+    /// Fails if the listener's local address is not a loopback address, or cannot be determined.
     pub fn serve_on(store: Store, listener: TcpListener) -> io::Result<Self> {
-        Self::serve_on_all(store, listener.into())
+        require_loopback(listener.local_addr()?)?;
+        Self::serve_reworded(store, listener.into(), |_| {})
     }
 
-    /// Like [`serve_on`](Self::serve_on), for all addresses of `listener`.
-    #[doc(hidden)]
-    pub fn serve_on_all(store: Store, listener: Listeners) -> io::Result<Self> {
-        Self::serve_reworded(store, listener, |_| {})
-    }
-
-    /// Like [`serve_on_all`](Self::serve_on_all), but lets `reword` edit each `/status.json`
+    /// Like [`serve_on`](Self::serve_on), but on any address. `reword` edits each `/status.json`
     /// response, in which the commands of the problems are Rust calls.
     #[doc(hidden)]
     pub fn serve_reworded(
@@ -159,18 +160,23 @@ impl StatusPage {
     /// (`/changes?prefix=cart/&token=…`) or in an `Authorization: Bearer …` header. The only other
     /// endpoints are `/healthz` and `/readyz`, which need no token.
     ///
+    /// A client only gets keys that start with one of `prefixes`, and status 403 if it asks for
+    /// others. The empty prefix allows all keys, including the cookies of web sessions.
+    ///
     /// Cross-origin requests are allowed, so that any web page with the token can show live data.
     /// The token is sent in plain text, so use a TLS proxy or a private network.
     ///
     /// # Errors
     ///
-    /// Fails if `address` cannot be bound, or if `token` is shorter than 16 bytes.
+    /// Fails if `address` cannot be bound, if `token` is shorter than 16 bytes, or if there are no
+    /// `prefixes`.
     pub async fn serve_changes(
         store: Store,
         address: SocketAddr,
         token: impl Into<String>,
+        prefixes: impl IntoIterator<Item = impl Into<String>>,
     ) -> io::Result<Self> {
-        Self::serve_changes_on(store, listen(address)?, [token])
+        Self::serve_changes_on(store, listen(address)?, [token], prefixes)
     }
 
     /// Like [`serve_changes`](Self::serve_changes), but uses an existing `listener` and accepts any
@@ -178,14 +184,15 @@ impl StatusPage {
     ///
     /// # Errors
     ///
-    /// Fails if the listener's local address cannot be determined, or if a token is shorter than 16
-    /// bytes.
+    /// Fails if the listener's local address cannot be determined, if a token is shorter than 16
+    /// bytes, or if there are no `prefixes`.
     pub fn serve_changes_on(
         store: Store,
         listener: TcpListener,
         tokens: impl IntoIterator<Item = impl Into<String>>,
+        prefixes: impl IntoIterator<Item = impl Into<String>>,
     ) -> io::Result<Self> {
-        Self::serve_changes_on_all(store, listener.into(), tokens)
+        Self::serve_changes_on_all(store, listener.into(), tokens, prefixes)
     }
 
     /// Like [`serve_changes_on`](Self::serve_changes_on), for all addresses of `listener`.
@@ -194,9 +201,15 @@ impl StatusPage {
         store: Store,
         listener: Listeners,
         tokens: impl IntoIterator<Item = impl Into<String>>,
+        prefixes: impl IntoIterator<Item = impl Into<String>>,
     ) -> io::Result<Self> {
         let tokens = Arc::new(Secrets::new(validate_tokens(tokens)?));
-        Self::serve_paths(store, listener, Paths::Changes, Some(tokens))
+        let prefixes: Vec<String> = prefixes.into_iter().map(Into::into).collect();
+        if prefixes.is_empty() {
+            let why = "a change feed needs the key prefixes that its clients may read";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+        }
+        Self::serve_paths(store, listener, Paths::Changes { prefixes }, Some(tokens))
     }
 
     /// Replaces the tokens accepted for `/changes`, and disconnects clients whose token is no
@@ -408,6 +421,14 @@ impl Server {
                 Some(tokens) => Some(tokens.accept(given.as_bytes()).ok_or(RequestError::Token)?),
                 None => None,
             };
+            let prefix = query_parameter("prefix")?.unwrap_or_default();
+            if let Paths::Changes { prefixes } = &self.paths
+                && !prefixes.iter().any(|allowed| prefix.starts_with(allowed))
+                && holds!("feed-keeps-to-its-prefixes")
+            {
+                return Err(RequestError::Prefix(prefixes.clone()));
+            }
+            check_loaded(&self.store)?;
             if is_reserved {
                 if !self.warned.swap(true, Ordering::Relaxed) {
                     log!(
@@ -423,7 +444,6 @@ impl Server {
             let last = request.headers().get("last-event-id");
             let last = last.and_then(|last| last.to_str().ok()).map(str::to_owned);
             let last = last.or(query_parameter("since")?);
-            let prefix = query_parameter("prefix")?.unwrap_or_default();
             Feed::start(
                 &self.store,
                 &self.encoder,
@@ -486,7 +506,7 @@ impl Server {
             "/healthz" | "/readyz" => None,
             _ => Some(self.store.by_bytes().write_permit().await),
         };
-        routes::reply(&self.store, self.paths, uri.path(), query, accept)
+        routes::reply(&self.store, &self.paths, uri.path(), query, accept)
     }
 }
 
@@ -515,6 +535,17 @@ fn validate_tokens(
         return Err(io::Error::new(io::ErrorKind::InvalidInput, short));
     }
     Ok(tokens)
+}
+
+fn require_loopback(address: SocketAddr) -> io::Result<()> {
+    if is_loopback(address.ip()) || !holds!("status-page-stays-on-loopback") {
+        return Ok(());
+    }
+    let why = format!(
+        "the status page shows all keys and values, so it can't listen on {address}: use a \
+         loopback address, and `serve_metrics` for metrics and probes"
+    );
+    Err(io::Error::new(io::ErrorKind::InvalidInput, why))
 }
 
 /// Returns whether `address` is a loopback address, including in IPv4-mapped IPv6 form.

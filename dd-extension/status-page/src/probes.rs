@@ -1,5 +1,6 @@
 //! The liveness and readiness probes, `/healthz` and `/readyz`. They take no replica lock.
 
+use crdt_core::holds;
 use hyper::StatusCode;
 
 use super::query::parameter;
@@ -10,6 +11,14 @@ use dd_store::{Readiness, Store, StoreError};
 pub(super) fn check(store: &Store) -> Result<(), StoreError> {
     match store.by_bytes().is_stopped() {
         true => Err(StoreError::Stopped),
+        false => Ok(()),
+    }
+}
+
+/// Returns an error while the store is loading, because any key may then be missing.
+pub(super) fn check_loaded(store: &Store) -> Result<(), StoreError> {
+    match store.by_bytes().is_loading() && holds!("loading-node-shows-no-keys") {
+        true => Err(StoreError::NotReady),
         false => Ok(()),
     }
 }

@@ -83,7 +83,7 @@ async fn handles_and_layers_hide_the_stored_data() {
     .await;
     let redis = RedisConfig::default().password(SECRET);
     let redis = RedisServer::serve(store.clone(), any_port(), redis).await;
-    let feed = StatusPage::serve_changes(store.clone(), any_port(), SECRET).await;
+    let feed = StatusPage::serve_changes(store.clone(), any_port(), SECRET, [""]).await;
     assert_hidden(
         &[
             store,

@@ -114,9 +114,9 @@ impl Ports {
         if let Some(page) = &metrics {
             print_line(format!("metrics http://{}/metrics", page.local_addr())).await;
         }
-        let changes = self
-            .changes
-            .map(|(at, tokens)| StatusPage::serve_changes_on_all(store.clone(), at, tokens));
+        let changes = self.changes.map(|(at, tokens)| {
+            StatusPage::serve_changes_on_all(store.clone(), at, tokens, &args.changes_prefix)
+        });
         let changes = changes.transpose()?;
         if let Some(page) = &changes {
             print_line(format!("changes http://{}/changes", page.local_addr())).await;

@@ -14,7 +14,11 @@ fn localhost_includes_both_loopback_addresses() {
     std::fs::write(token.path(), "0123456789abcdef").unwrap();
     let servers = ["--status", "--metrics", "--changes", "--redis"];
     let servers = servers.map(|option| [option, "localhost:0"]).concat();
-    let token = ["--changes-token", token.path().to_str().unwrap()];
+    let token = [
+        "--changes-prefix=",
+        "--changes-token",
+        token.path().to_str().unwrap(),
+    ];
     let mut node = Program::start(&[&ALONE[..], &servers, &token].concat());
     let [pages @ .., redis] = [(); 4].map(|()| {
         let line = node.line();

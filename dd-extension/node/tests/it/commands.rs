@@ -290,7 +290,13 @@ fn the_change_feed_serves_clients_with_the_token() {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     std::fs::write(&token, "\u{feff}0123456789abcdef\r\n").unwrap();
-    let options = ["--nodes=1", "--changes", "127.0.0.1:0", "--changes-token"];
+    let options = [
+        "--nodes=1",
+        "--changes",
+        "127.0.0.1:0",
+        "--changes-prefix=",
+        "--changes-token",
+    ];
     let mut a = fast("a", &[&options[..], &[token.to_str().unwrap()]].concat());
     let address = a.line();
     let address = address.strip_prefix("changes http://").unwrap();
@@ -536,6 +542,7 @@ fn a_token_generated_as_documented_is_accepted() {
     let options = [
         "--changes",
         "127.0.0.1:0",
+        "--changes-prefix=",
         "--changes-token",
         file.to_str().unwrap(),
     ];

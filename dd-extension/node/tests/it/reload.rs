@@ -176,7 +176,8 @@ fn a_changed_credentials_file_is_reported_until_it_is_reloaded() {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     fs::write(&token, "0123456789abcdef").unwrap();
-    let options = format!("changes = '127.0.0.1:0'\nchanges-token = {token:?}");
+    let options =
+        format!("changes = '127.0.0.1:0'\nchanges-prefix = ['']\nchanges-token = {token:?}");
     let node = Node::start(&options);
     node.write_users("user ann on nonsense");
     fs::write(&token, "fedcba9876543210").unwrap();

@@ -131,7 +131,13 @@ fn comments_and_wrapped_lines_are_ignored_and_reported() {
     fs::write(password, format!("# staging\n{full}\nIeA=\n")).unwrap();
     fs::write(token, "#the-token-of-the-feed\n0123456789abcdef\n").unwrap();
     let servers = ["--status", "--changes", "--redis"].map(|option| [option, "127.0.0.1:0"]);
-    let files = ["--redis-password-file", password, "--changes-token", token];
+    let files = [
+        "--redis-password-file",
+        password,
+        "--changes-prefix=",
+        "--changes-token",
+        token,
+    ];
     let mut node = Program::start(&[&ALONE[..], &servers.concat(), &files].concat());
     let [page, changes, redis] = [(); 3].map(|()| {
         let line = node.line();

@@ -82,6 +82,7 @@ fn feed_clients_leave_file_descriptors_for_the_disk_and_probes() {
         any,
         "--changes",
         any,
+        "--changes-prefix=",
         "--changes-token",
         token,
     ];

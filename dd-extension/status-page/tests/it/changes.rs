@@ -147,10 +147,11 @@ async fn the_public_feed_requires_a_token() {
     use dd_extension::status_page::StatusPage;
 
     let mut served = Served::start().await;
-    let short = StatusPage::serve_changes(served.store.clone(), super::LOOPBACK, "short").await;
+    let short =
+        StatusPage::serve_changes(served.store.clone(), super::LOOPBACK, "short", [""]).await;
     assert!(short.unwrap_err().to_string().contains("16 bytes"));
     let token = "0123456789abcdef";
-    let page = StatusPage::serve_changes(served.store.clone(), super::LOOPBACK, token).await;
+    let page = StatusPage::serve_changes(served.store.clone(), super::LOOPBACK, token, [""]).await;
     served.page = page.unwrap();
     let ask = async |path: &str| {
         let request = format!("GET {path} HTTP/1.1\r\n\r\n");
@@ -183,6 +184,68 @@ async fn the_public_feed_requires_a_token() {
     rest.expect("it is still told").unwrap();
     assert!(!told.contains("plum"), "{told}");
     served.dd.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_public_feed_only_serves_its_prefixes() {
+    use dd_extension::status_page::StatusPage;
+
+    const TOKEN: &str = "0123456789abcdef";
+    let mut served = Served::start().await;
+    order(&served.store, "ann", "apple");
+    let mut client = Client::connect(&served, None).await;
+    client.until(&[("cart/ann", json!(["apple"]))]).await;
+    let store = served.store.clone();
+    let none = StatusPage::serve_changes(store.clone(), super::LOOPBACK, TOKEN, [""; 0]).await;
+    assert!(none.unwrap_err().to_string().contains("prefixes"));
+    let page = StatusPage::serve_changes(store, super::LOOPBACK, TOKEN, ["shop/", "cart/"]);
+    served.page = page.await.unwrap();
+    for (query, status) in [
+        ("", "403"),
+        ("&prefix=", "403"),
+        ("&prefix=s", "403"),
+        ("&prefix=session/", "403"),
+        ("&prefix=cart", "403"),
+        ("&prefix=cart/", "200"),
+        ("&prefix=cart%2Fann", "200"),
+        ("&prefix=shop/", "200"),
+    ] {
+        for resume in [String::new(), format!("Last-Event-ID: {}\r\n", client.id)] {
+            let mut stream = TcpStream::connect(served.address()).await.unwrap();
+            let request = format!("GET /changes?token={TOKEN}{query} HTTP/1.1\r\n{resume}\r\n");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut head = [0; 12];
+            stream.read_exact(&mut head).await.unwrap();
+            assert_eq!(str::from_utf8(&head[9..]), Ok(status), "{query} {resume}");
+        }
+    }
+    served.dd.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_loading_node_shows_no_keys() {
+    let network = MemoryNetwork::new();
+    let a = Served::of_two(&network, "a", "b").await;
+    for path in ["/keys.json", "/value.json?key=cart/ann", "/changes"] {
+        let answer = a.get(path).await;
+        assert_eq!(answer.status, 503, "{path}");
+        assert!(answer.body.contains("still loading"), "{}", answer.body);
+    }
+    for path in ["/", "/status.json", "/metrics", "/healthz"] {
+        assert_eq!(a.get(path).await.status, 200, "{path}");
+    }
+    let browser = a
+        .send(b"GET /changes HTTP/1.1\r\nAccept: text/event-stream\r\n\r\n")
+        .await;
+    assert!(
+        browser.contains("retry: ") && !browser.contains("reset"),
+        "{browser}"
+    );
+
+    let _b = Served::of_two(&network, "b", "a").await;
+    timeout(TIMEOUT, a.store.ready()).await.unwrap().unwrap();
+    assert_eq!(a.json("/keys.json").await["keys"], json!([]));
+    Client::connect(&a, None).await.next().await;
 }
 
 #[tokio::test]
@@ -286,7 +349,7 @@ async fn the_feed_allows_cross_origin_requests_and_disables_proxy_buffering() {
 
     let mut served = Served::start().await;
     let token = "0123456789abcdef";
-    let page = StatusPage::serve_changes(served.store.clone(), super::LOOPBACK, token).await;
+    let page = StatusPage::serve_changes(served.store.clone(), super::LOOPBACK, token, [""]).await;
     served.page = page.unwrap();
     let ask = async |line: &str| {
         served

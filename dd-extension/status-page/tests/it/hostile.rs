@@ -157,3 +157,17 @@ async fn idle_connections_do_not_block_other_clients() {
     let answer = timeout(Duration::from_secs(5), served.get("/status.json")).await;
     assert_eq!(answer.expect("it waits for silent ones").status, 200);
 }
+
+#[tokio::test]
+async fn the_page_only_listens_on_loopback() {
+    let served = Served::start().await;
+    let any = "0.0.0.0:0".parse().unwrap();
+    let listener = tokio::net::TcpListener::bind(any).await.unwrap();
+    for page in [
+        StatusPage::serve(served.store.clone(), any).await,
+        StatusPage::serve_on(served.store.clone(), listener),
+    ] {
+        assert!(page.unwrap_err().to_string().contains("loopback"));
+    }
+    served.dd.stop().await.unwrap();
+}

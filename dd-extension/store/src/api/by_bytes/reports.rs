@@ -157,6 +157,12 @@ impl ByteStore {
         self.0.inner.is_stopped()
     }
 
+    /// Returns whether the replica is loading, so that it may lack any key. This has no stable API.
+    #[doc(hidden)]
+    pub fn is_loading(&self) -> bool {
+        self.0.inner.is_loading()
+    }
+
     /// Waits until the store is stopped.
     pub fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let store = self.0.clone();
