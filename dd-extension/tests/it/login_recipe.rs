@@ -44,9 +44,7 @@ async fn each_login_gets_a_new_session_without_a_warning() {
     let app = Router::new()
         .route("/login/{user}", post(login))
         .route("/logout", post(logout))
-        .layer(SessionManagerLayer::new(
-            Sessions::new(&store).keep_cookies(),
-        ));
+        .layer(SessionManagerLayer::new(Sessions::new(&store)));
     // Returns the new cookie.
     let send = async |path: &str, cookie: &str| {
         let request = Request::post(path).header("cookie", cookie);

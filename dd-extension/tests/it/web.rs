@@ -41,7 +41,7 @@ async fn log_in(sessions: &Sessions) -> Record {
 
 async fn keys_in(sessions: &Sessions, record: &Record) -> Option<usize> {
     let loaded = sessions.load(&record.id).await.unwrap();
-    loaded.map(|record| record.data.len())
+    loaded.map(|record| record.data.keys().filter(|it| *it != "dd.request").count())
 }
 
 #[tokio::test(start_paused = true)]
@@ -68,9 +68,8 @@ async fn a_concurrent_save_does_not_undo_a_logout_and_expires() {
     // The partitioned node has waited once, and now serves its copy at once.
     let began = Instant::now();
     assert_eq!(keys_in(&c, &record).await, Some(2));
-    assert_eq!(c.load(&Id(7)).await.unwrap(), None);
     assert_eq!(began.elapsed(), Duration::ZERO);
-    assert!(c.clone().strict().load(&Id(7)).await.is_err());
+    assert!(c.load(&Id(7)).await.is_err());
     assert!(
         c.clone()
             .strict()
@@ -132,9 +131,12 @@ async fn unknown_cookies_share_their_majority_reads() {
 fn service(sessions: &Sessions) -> Router {
     const FAILED: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
     let login = async |session: Session| {
-        session.flush().await.or(Err(FAILED))?;
+        if session.id().is_some() {
+            session.flush().await.or(Err(FAILED))?;
+        }
         session.insert("user", "ann").await.or(Err(FAILED))
     };
+    let logout = async |session: Session| session.flush().await.or(Err(FAILED));
     let me = async |session: Session| {
         let user = session.get::<String>("user").await.or(Err(FAILED))?;
         user.ok_or(StatusCode::UNAUTHORIZED)
@@ -144,6 +146,7 @@ fn service(sessions: &Sessions) -> Router {
         .with_always_save(true);
     Router::new()
         .route("/login", get(login))
+        .route("/logout", get(logout))
         .route("/me", get(me))
         .layer(sessions)
 }
@@ -172,16 +175,222 @@ async fn a_cut_off_node_keeps_unknown_cookies_and_accepts_logins() {
     cluster.isolate("c");
     let mut cookie = String::new();
     assert_eq!(browse(&a, "/login", &mut cookie).await, 200);
-    let mut deleted = cookie.clone();
-    assert_eq!(browse(&c, "/me", &mut deleted).await, 401);
-    assert_eq!(deleted, "id=");
-
-    let c = c.keep_cookies();
     assert_eq!(browse(&c, "/me", &mut cookie).await, 503);
+    assert_eq!(browse(&c, "/login", &mut cookie).await, 503);
     assert_eq!(browse(&a, "/me", &mut cookie).await, 200);
-    for mut cookie in [cookie, String::new()] {
-        assert_eq!(browse(&c, "/login", &mut cookie).await, 200);
-        assert_eq!(browse(&c, "/me", &mut cookie).await, 200);
+
+    let mut cookie = String::new();
+    assert_eq!(browse(&c, "/login", &mut cookie).await, 200);
+    assert_eq!(browse(&c, "/me", &mut cookie).await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_logout_fails_without_a_majority_and_removes_what_it_can() {
+    let (mut cluster, [a, _, c]) = three().await;
+    let (mut known, mut unknown) = (String::new(), String::new());
+    assert_eq!(browse(&a, "/login", &mut known).await, 200);
+    cluster.isolate("c");
+    assert_eq!(browse(&a, "/login", &mut unknown).await, 200);
+    // The last request is a retry, which finds no session any more.
+    for cookie in [&unknown, &known, &known] {
+        assert_eq!(browse(&c, "/logout", &mut cookie.clone()).await, 503);
+    }
+    cluster.heal();
+    cluster.converged().await;
+    assert_eq!(browse(&a, "/me", &mut known).await, 401);
+    assert_eq!(browse(&c, "/logout", &mut unknown.clone()).await, 200);
+    assert_eq!(browse(&a, "/me", &mut unknown).await, 401);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loading_node_fails_requests_and_keeps_the_cookie() {
+    let (mut cluster, [a, ..]) = three().await;
+    let mut cookie = String::new();
+    assert_eq!(browse(&a, "/login", &mut cookie).await, 200);
+    cluster.isolate("c");
+    cluster.restart("c").await;
+    let (store, c) = (cluster.store("c"), Sessions::new(&cluster.store("c")));
+    for path in ["/me", "/logout", "/login"] {
+        assert_eq!(browse(&c, path, &mut cookie).await, 503, "{path}");
+    }
+    assert_eq!(
+        request(store.clone(), WithoutMajority::Allow, "bob").await,
+        (200, None)
+    );
+    assert_eq!(
+        request(store.clone(), WithoutMajority::Refuse, "bob").await,
+        (503, Some(1))
+    );
+    cluster.heal();
+    store.ready().await.unwrap();
+    assert_eq!(browse(&c, "/me", &mut cookie).await, 200);
+}
+
+/// Returns a session that has expired on the cut-off node c, after the others have extended it.
+async fn miss_extension(cluster: &mut TestCluster<StoreConfig>, a: &Sessions) -> Record {
+    let mut record = log_in(a).await;
+    sleep(27 * SECOND).await;
+    cluster.isolate("c");
+    record.expiry_date = (SystemTime::now() + 300 * SECOND).into();
+    a.save(&record).await.unwrap();
+    sleep(4 * SECOND).await;
+    record
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_logout_deletes_a_session_that_has_only_expired_on_its_node() {
+    let (mut cluster, [a, _, c]) = three().await;
+    let record = miss_extension(&mut cluster, &a).await;
+    assert!(c.delete(&record.id).await.is_err());
+    assert_eq!(keys_in(&a, &record).await, Some(1));
+    cluster.heal();
+    cluster.converged().await;
+    assert_eq!(keys_in(&a, &record).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_save_does_not_end_a_session_that_has_only_expired_on_its_node() {
+    let (mut cluster, [a, _, c]) = three().await;
+    let mut record = miss_extension(&mut cluster, &a).await;
+    record.data.insert("cart".to_owned(), json!([1]));
+    assert!(c.save(&record).await.is_err());
+    cluster.heal();
+    c.save(&record).await.unwrap();
+    assert_eq!(keys_in(&a, &record).await, Some(2));
+}
+
+fn begin_request(sessions: &Sessions, record: &Record) -> Session {
+    Session::new(Some(record.id), Arc::new(sessions.clone()), None)
+}
+
+async fn set(session: &Session, name: &str, value: &str) {
+    session.insert(name, value).await.unwrap();
+    session.save().await.unwrap();
+}
+
+async fn entry(sessions: &Sessions, record: &Record, name: &str) -> Option<String> {
+    begin_request(sessions, record).get(name).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_request_does_not_undo_a_change() {
+    let (_cluster, [a, b, c]) = three().await;
+    for changes_another_entry in [false, true] {
+        let record = log_in(&a).await;
+        set(&begin_request(&a, &record), "role", "moderator").await;
+        let slow = begin_request(&b, &record);
+        slow.load().await.unwrap();
+        let change = begin_request(&a, &record);
+        change.remove_value("user").await.unwrap();
+        set(&change, "role", "member").await;
+        if changes_another_entry {
+            set(&slow, "seen", "today").await;
+        }
+        // The middleware saves once more after a handler has.
+        slow.save().await.unwrap();
+        assert_eq!(entry(&c, &record, "role").await.unwrap(), "member");
+        assert_eq!(entry(&c, &record, "user").await, None);
+        assert_eq!(
+            entry(&c, &record, "seen").await.is_some(),
+            changes_another_entry
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_can_undo_what_it_has_saved() {
+    let (_cluster, [a, b, _]) = three().await;
+    let record = log_in(&a).await;
+    let session = begin_request(&a, &record);
+    set(&session, "paying", "now").await;
+    assert!(entry(&b, &record, "paying").await.is_some());
+    session.remove_value("paying").await.unwrap();
+    session.save().await.unwrap();
+    assert_eq!(entry(&b, &record, "paying").await, None);
+
+    session.clear().await;
+    session.save().await.unwrap();
+    assert_eq!(keys_in(&b, &record).await, Some(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_id_does_not_copy_the_reserved_entry() {
+    let (_cluster, [a, ..]) = three().await;
+    let mut record = a.load(&log_in(&a).await.id).await.unwrap().unwrap();
+    a.create(&mut record).await.unwrap();
+    assert_eq!(Vec::from_iter(record.data.keys()), ["user"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_missed_wait_does_not_fail_the_calls_after_it() {
+    let (mut cluster, [_, _, c]) = three().await;
+    let c = &c;
+    cluster.isolate("c");
+    let outage = async {
+        sleep(SECOND * 3 / 2).await;
+        cluster.heal();
+    };
+    // All but the first two calls have a majority within their second.
+    let calls = [0, 3, 8, 10, 12, 14].map(async |tenths| {
+        sleep(SECOND * tenths / 10).await;
+        c.load(&Id(tenths.into())).await.is_ok()
+    });
+    let ((), served) = tokio::join!(outage, join_all(calls));
+    assert_eq!(served, [false, false, true, true, true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_of_the_process_does_not_fail_a_call() {
+    let cluster = TestCluster::realistic(StoreConfig::default()).latency(SECOND / 50);
+    let cluster = cluster.start().await;
+    cluster.converged().await;
+    let a = Sessions::new(&cluster.store("a"));
+    let record = log_in(&a).await;
+    let pause = async {
+        sleep(SECOND / 200).await;
+        tokio::time::advance(SECOND * 3 / 2).await;
+    };
+    let (deleted, ()) = tokio::join!(a.delete(&record.id), pause);
+    deleted.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_session_call_fails_while_the_cluster_grows_and_shrinks() {
+    let cluster = TestCluster::realistic(StoreConfig::default()).latency(SECOND / 100);
+    let mut cluster = cluster.start().await;
+    cluster.converged().await;
+    let [a, b] = ["a", "b"].map(|name| Sessions::new(&cluster.store(name)).strict());
+    let scale = async {
+        let mut stops = Vec::new();
+        for (round, pause) in [0, 300, 2000]
+            .map(Duration::from_millis)
+            .into_iter()
+            .enumerate()
+        {
+            let names = Vec::from_iter((0..5).map(|pod| format!("p{round}-{pod}")));
+            for name in &names {
+                cluster.join(name).await;
+                sleep(pause).await;
+            }
+            // The pods of the previous round leave while these load.
+            join_all(stops).await;
+            sleep(pause).await;
+            stops = Vec::from_iter(names.iter().map(|name| cluster.try_stop(name)));
+        }
+        join_all(stops).await;
+        sleep(5 * SECOND).await;
+    };
+    let users = async {
+        loop {
+            let record = log_in(&a).await;
+            assert_eq!(keys_in(&b, &record).await, Some(1));
+            b.delete(&record.id).await.unwrap();
+            assert_eq!(keys_in(&a, &record).await, None);
+        }
+    };
+    tokio::select! {
+        () = scale => {}
+        () = users => {}
     }
 }
 
@@ -331,6 +540,7 @@ async fn a_node_that_restarts_without_its_peers_continues_from_the_saved_count()
     let directory = tempfile::tempdir().unwrap();
     let cluster = TestCluster::realistic(StoreConfig::default()).data(directory.path());
     let mut cluster = cluster.start().await;
+    cluster.converged().await;
     let app = |store| {
         let layer = limit(&store, 2, "calls/").count_locally_after(SECOND / 4);
         Router::new().route("/", get(async || ())).layer(layer)

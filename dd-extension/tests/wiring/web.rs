@@ -45,10 +45,9 @@ fn saving_an_unchanged_session_extends_it() {
             sleep(TTL - SECOND).await;
             let store = cluster.store(name);
             let sessions = Sessions::new(&store);
-            assert_eq!(
-                sessions.load(&record.id).await.unwrap().as_ref(),
-                Some(&record)
-            );
+            let mut loaded = sessions.load(&record.id).await.unwrap().unwrap();
+            loaded.data.remove("dd.request");
+            assert_eq!(loaded, record);
             record.expiry_date = (store.now() + TTL).into();
             sessions.save(&record).await.unwrap();
         }
@@ -81,7 +80,7 @@ fn requests_that_only_extend_a_session_share_one_barrier_per_second() {
 }
 
 #[test]
-fn a_cut_off_node_waits_once_for_the_configured_time() {
+fn a_cut_off_node_waits_for_the_configured_time() {
     simulate(async |_| {
         for (wait, expected) in [
             (SECOND / 5, SECOND / 5),
@@ -91,13 +90,16 @@ fn a_cut_off_node_waits_once_for_the_configured_time() {
             let mut cluster = TestCluster::start(StoreConfig::default()).await;
             let a = cluster.store("a");
             cluster.isolate("a");
-            let writer = Sessions::new(&a).wait(wait).strict();
-            let reader = Sessions::new(&a).wait(wait).strict();
-            for expected in [expected, Duration::ZERO] {
-                let (created, took) = timed(writer.create(&mut new_record(&a))).await;
-                assert_eq!((created.is_ok(), took), (false, expected));
-                let (loaded, took) = timed(reader.load(&Id(7))).await;
+            let sessions = Sessions::new(&a).wait(wait);
+            // Only the calls that would fail wait more than once.
+            for login_time in [expected, Duration::ZERO] {
+                let (created, took) = timed(sessions.create(&mut new_record(&a))).await;
+                assert_eq!((created.is_ok(), took), (true, login_time));
+                let (loaded, took) = timed(sessions.load(&Id(7))).await;
                 assert_eq!((loaded.is_ok(), took), (false, expected));
+                let strict = sessions.clone().strict();
+                let (created, took) = timed(strict.create(&mut new_record(&a))).await;
+                assert_eq!((created.is_ok(), took), (false, expected));
             }
         }
     });

@@ -10,6 +10,7 @@
 mod local_counts;
 mod majority;
 mod rate_limit;
+mod session_changes;
 mod sessions;
 
 pub use rate_limit::{RateLimit, RateLimitLayer, WithoutMajority};

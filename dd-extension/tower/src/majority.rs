@@ -1,15 +1,17 @@
 //! Short waits for other members. A node stops waiting for a majority, or for a single member, once
-//! it has waited in vain. A background task then finds out when they answer again.
+//! it has waited in vain. A background task then finds out when they answer again, and the calls
+//! that would otherwise fail wait for that task.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crdt_core::holds;
 use dd_store::{BarrierError, Consistency, MAX_DEADLINE, NodeId, Store};
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 /// Minimum interval between two majority reads. It bounds the traffic that unknown cookies cause.
 const MIN_READ_INTERVAL: Duration = Duration::from_millis(20);
@@ -18,7 +20,7 @@ const MIN_READ_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct Majority {
     store: Store,
     /// Set from a wait that failed until a background task has reached a majority again.
-    is_cut_off: AtomicBool,
+    is_cut_off: watch::Sender<bool>,
     /// The connected members that have missed a wait, and have not caught up since.
     silent: Mutex<BTreeSet<NodeId>>,
     /// When the latest successful majority read began.
@@ -31,7 +33,7 @@ impl Majority {
     pub(crate) fn new(store: Store) -> Arc<Self> {
         Arc::new(Self {
             store,
-            is_cut_off: AtomicBool::new(false),
+            is_cut_off: watch::Sender::new(false),
             silent: Mutex::default(),
             read_at: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
@@ -99,8 +101,28 @@ impl Majority {
         is_confirmed
     }
 
+    /// Runs `attempt`, which is a [`read`](Self::read) or a [`confirm`](Self::confirm), for a call
+    /// that fails without it. One missed wait may just have been slow, so this tries again if the
+    /// node reaches a majority before `deadline`.
+    pub(crate) async fn insist<F: Future<Output = bool>>(
+        &self,
+        deadline: Instant,
+        attempt: impl Fn() -> F,
+    ) -> bool {
+        if attempt().await {
+            return true;
+        }
+        if Instant::now() >= deadline || !holds!("session-call-has-its-own-wait") {
+            return false;
+        }
+        let mut is_cut_off = self.is_cut_off.subscribe();
+        let reconnected = is_cut_off.wait_for(|is_cut_off| !is_cut_off);
+        let is_reconnected = timeout_at(deadline, reconnected).await.is_ok();
+        is_reconnected && attempt().await
+    }
+
     fn is_cut_off(&self) -> bool {
-        self.is_cut_off.load(Ordering::Relaxed)
+        *self.is_cut_off.borrow()
     }
 
     /// Returns whether `barrier` succeeds within `wait`, which may exceed the store's own timeout.
@@ -109,18 +131,25 @@ impl Majority {
         barrier: impl Fn() -> F,
         wait: Duration,
     ) -> bool {
-        let attempts = async {
+        let mut attempts = pin!(async {
             loop {
                 match barrier().await {
                     Err(BarrierError::TimedOut { .. }) => sleep(MIN_READ_INTERVAL).await,
                     outcome => return outcome.is_ok(),
                 }
             }
-        };
-        if let Ok(has_succeeded) = timeout(wait, attempts).await {
+        });
+        let began_at = Instant::now();
+        let mut outcome = timeout(wait, &mut attempts).await;
+        // A late timer means that this process did not run, so the answers may be waiting for it.
+        let was_paused = began_at.elapsed() > wait + wait / 4;
+        if outcome.is_err() && was_paused && holds!("session-wait-excuses-own-pause") {
+            outcome = timeout(wait, attempts).await;
+        }
+        if let Ok(has_succeeded) = outcome {
             return has_succeeded;
         }
-        if !self.is_cut_off.swap(true, Ordering::Relaxed) {
+        if !self.is_cut_off.send_replace(true) {
             tokio::spawn(dd_host::inherit(reconnect(Arc::downgrade(self))));
         }
         false
@@ -147,7 +176,10 @@ async fn reconnect(majority: Weak<Majority>) {
     while let Some(majority) = majority.upgrade() {
         match majority.store.refreshed(Consistency::majority()).await {
             Err(BarrierError::TimedOut { .. }) => sleep(MIN_READ_INTERVAL).await,
-            _ => return majority.is_cut_off.store(false, Ordering::Relaxed),
+            _ => {
+                majority.is_cut_off.send_replace(false);
+                return;
+            }
         }
     }
 }

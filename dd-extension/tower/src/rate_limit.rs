@@ -28,7 +28,7 @@ const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
 const RESET: HeaderName = HeaderName::from_static("x-ratelimit-reset");
 
 /// What a [`RateLimitLayer`] does with a request that it cannot count. That happens if the node has
-/// used up its lease and reaches no majority, or if the store is full or has stopped.
+/// used up its lease and reaches no majority, or if the store is loading, full or stopped.
 /// [`RateLimitLayer::count_locally_after`] counts such requests on the node instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WithoutMajority {
