@@ -145,7 +145,7 @@ impl Bench {
             let node = if is_sticky { at } else { self.rng.below(3) };
             let (name, request) = (at.to_string(), device.sync_message("server"));
             let (allocations, start) = (Region::new(HEAP), Instant::now());
-            let response = self.nodes[node % 3].sync(NAME, &name, &request)?;
+            let response = self.nodes[node % 3].sync(NAME, &name, &request).await?;
             let cost = (start.elapsed(), allocations.change().allocations);
             self.requests.push(cost);
             self.device_bytes += request.len() + response.len();
@@ -181,7 +181,7 @@ async fn measure(workload: Workload) -> Result<Costs> {
         requests: Vec::new(),
     };
     let original = document(workload, &mut bench.rng)?;
-    bench.nodes[0].merge(NAME, &original.save())?;
+    bench.nodes[0].merge(NAME, &original.save()).await?;
     bench.cluster.converged().await;
     let mut devices = Vec::new();
     for at in 0..DEVICES {
@@ -332,13 +332,13 @@ async fn check_cache_limit() -> Result {
         let mut original = document(workload, &mut rng)?;
         let (saved, request) = (original.save(), original.sync_message("server"));
         for name in (0..count).map(|name| name.to_string()) {
-            node.merge(&name, &saved)?;
+            node.merge(&name, &saved).await?;
             for _ in 0..edits {
                 let task = rng.next_u64() % tasks;
                 node.update(&name, |tasks| tasks.entry(&task).due().set(&1))?;
             }
             for device in 0..devices {
-                node.sync(&name, &device.to_string(), &request)?;
+                node.sync(&name, &device.to_string(), &request).await?;
             }
         }
         let full = heap_in_use();

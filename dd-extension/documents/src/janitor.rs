@@ -11,10 +11,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crdt_core::holds;
 use dd_gossip::Changed;
 use dd_store::{Key, StoreError, UpdateError};
-use tokio::task::JoinHandle;
 use tokio::task::coop::consume_budget;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep_until};
 
 use crate::LOG_TARGET;
@@ -66,26 +67,22 @@ impl Task {
     }
 
     async fn run(mut self) -> Result<(), StoreError> {
-        let (store, keys) = (self.untyped.store.clone(), self.untyped.keys.clone());
-        let changes = store.by_bytes().changes(keys.prefix().as_bytes());
+        let store = self.untyped.store.clone();
+        let changes = store
+            .by_bytes()
+            .changes(self.untyped.keys.prefix().as_bytes());
         // Records may have arrived while no such task was running.
         let mut changed = Changed::All;
         loop {
             store.ready().await?;
-            match changed {
-                Changed::All => {
-                    for key in self.untyped.reports.keys() {
-                        self.visit(&Key::of(key)).await?;
-                    }
-                    for key in store.all_keys_of(&keys) {
-                        self.visit(&key?).await?;
-                    }
+            match self.visit_changed(changed).await {
+                // The node has been reset, and loads its data again.
+                Err(StoreError::NotReady) if holds!("document-janitor-survives-a-reset") => {
+                    changed = Changed::All;
+                    yield_now().await;
+                    continue;
                 }
-                Changed::Keys(keys) => {
-                    for key in keys.keys().filter_map(|key| str::from_utf8(key).ok()) {
-                        self.visit(&Key::of(key)).await?;
-                    }
-                }
+                outcome => outcome?,
             }
             tokio::select! {
                 biased;
@@ -96,6 +93,26 @@ impl Task {
             }
             changed = changes.take();
         }
+    }
+
+    async fn visit_changed(&mut self, changed: Changed) -> Result<(), StoreError> {
+        let untyped = Arc::clone(&self.untyped);
+        match changed {
+            Changed::All => {
+                for key in untyped.reports.keys() {
+                    self.visit(&Key::of(key)).await?;
+                }
+                for key in untyped.store.all_keys_of(&untyped.keys) {
+                    self.visit(&key?).await?;
+                }
+            }
+            Changed::Keys(keys) => {
+                for key in keys.keys().filter_map(|key| str::from_utf8(key).ok()) {
+                    self.visit(&Key::of(key)).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn visit(&mut self, key: &Key<Records>) -> Result<(), StoreError> {

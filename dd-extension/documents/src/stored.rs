@@ -25,9 +25,11 @@ pub(crate) struct Stored<'a> {
 impl Stored<'_> {
     /// Returns the records, unless the document has been deleted.
     pub(crate) fn read(self) -> Result<Snapshot<Records>, DocumentError> {
-        let records = self.store.get(self.key)?;
         // A node that has resumed from its disk would ask devices for edits that its peers have.
-        if !self.store.is_ready() {
+        // Check that first, because it could become ready just after the read.
+        let was_ready = self.store.is_ready();
+        let records = self.store.get(self.key)?;
+        if !was_ready {
             return Err(DocumentError::NotReady);
         }
         if records.view().contains_key(&RecordName::MARKER) {

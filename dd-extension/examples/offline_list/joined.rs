@@ -5,7 +5,6 @@ use dd_extension::types::{Causal, Joined, Lattice, ReplicaId};
 use dd_extension::{Error, Key, Store};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use tokio::task::spawn_blocking;
 
 use crate::Tasks;
 
@@ -24,9 +23,7 @@ pub(crate) async fn import(
     let mut changes = store.subscribe(&JOINED_TASKS)?;
     while let Some(change) = changes.next().await {
         let saved = change.after().get()?.0.save();
-        let lists = lists.clone();
-        let merged = spawn_blocking(move || lists.merge(name, &saved)).await;
-        if let Err(error) = merged.map_err(Error::other)? {
+        if let Err(error) = lists.merge(name, &saved).await {
             // The next change or start tries again, and so does each device that has the edits.
             eprintln!("failed to import {name}: {error}");
         }

@@ -24,9 +24,9 @@ use axum::routing::{delete, get, post};
 use axum::{Router, serve};
 use dd_extension::documents::{DocumentError, Documents};
 use dd_extension::types::{Causal, LoadError, LwwMap};
-use dd_extension::{Cluster, ClusterConfig, DistributedData, Identity, StoreConfig};
+use dd_extension::{Cluster, ClusterConfig, DistributedData, ErrorKind, Identity, StoreConfig};
 use tokio::net::TcpListener;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 
 /// Maps each task to whether it is done. Must match the type that the page uses.
 type Tasks = LwwMap<String, bool>;
@@ -107,13 +107,11 @@ async fn sync(
     request: Bytes,
 ) -> Result<Response, Problem> {
     check_access(&name)?;
-    // Loading a large document would block the runtime's worker.
-    blocking(move || match lists.sync(&name, &device, &request) {
+    match lists.sync(&name, &device, &request).await {
         // The tab still gets the edits of others.
-        Err(DocumentError::TooLarge { .. }) => read_only(&lists, &name, &device, &request),
+        Err(DocumentError::TooLarge { .. }) => read_only(&lists, &name, &device, &request).await,
         response => Ok(response?.into_response()),
-    })
-    .await
+    }
 }
 
 /// Answers one sync message of a tab that may only read.
@@ -123,17 +121,17 @@ async fn view(
     request: Bytes,
 ) -> Result<Response, Problem> {
     check_access(&name)?;
-    blocking(move || read_only(&lists, &name, &device, &request)).await
+    read_only(&lists, &name, &device, &request).await
 }
 
 /// Answers `request` without storing its edits. A header tells the tab if it had any.
-fn read_only(
+async fn read_only(
     lists: &Lists,
     name: &str,
     device: &str,
     request: &[u8],
-) -> Result<Response, DocumentError> {
-    let response = lists.sync_read_only(name, device, request)?;
+) -> Result<Response, Problem> {
+    let response = lists.sync_read_only(name, device, request).await?;
     let header = response.has_ignored_edits.then_some([("edits", "ignored")]);
     Ok((header, response.message).into_response())
 }
@@ -146,28 +144,18 @@ async fn delete_list(State(lists): State<Lists>, Path(name): Path<String>) -> Re
 /// Merges a whole list and responds with the merged one, for pages that use no sync messages.
 async fn merge_whole_list(State(lists): State<Lists>, list: Bytes) -> Result<Vec<u8>, Problem> {
     check_access(FIRST)?;
-    blocking(move || {
-        match lists.merge(FIRST, &list) {
-            // The tab finds a duplicate replica ID itself when it merges our response.
-            Ok(()) | Err(DocumentError::Invalid(LoadError::UsedId(_))) => {}
-            Err(error) => return Err(error),
-        }
+    match lists.merge(FIRST, &list).await {
+        // The tab finds a duplicate replica ID itself when it merges our response.
+        Ok(()) | Err(DocumentError::Invalid(LoadError::UsedId(_))) => {}
+        Err(error) => return Err(error.into()),
+    }
+    // Waiting for the document, and encoding it, would block the runtime's worker.
+    let encoded = spawn_blocking(move || {
         let merged = Causal::<Tasks>::load(&lists.save(FIRST)?, joined::READER);
         Ok(merged.map_err(DocumentError::Unreadable)?.encode())
-    })
-    .await
-}
-
-async fn blocking<R: Send + 'static>(
-    call: impl FnOnce() -> Result<R, DocumentError> + Send + 'static,
-) -> Result<R, Problem> {
-    match spawn_blocking(call).await {
-        Ok(response) => Ok(response?),
-        Err(panic) => Err(Problem(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            panic.to_string(),
-        )),
-    }
+    });
+    let failed = |panic: JoinError| Problem(StatusCode::INTERNAL_SERVER_ERROR, panic.to_string());
+    encoded.await.map_err(failed)?
 }
 
 /// Compiles the `module` crate to WebAssembly. Returns the JavaScript loader and the module's
@@ -199,12 +187,16 @@ impl From<DocumentError> for Problem {
     fn from(error: DocumentError) -> Self {
         let status = match error {
             DocumentError::Deleted => StatusCode::GONE,
-            DocumentError::Invalid(_) => StatusCode::BAD_REQUEST,
             DocumentError::RequestTooLarge { .. } | DocumentError::TooLarge { .. } => {
                 StatusCode::PAYLOAD_TOO_LARGE
             }
-            DocumentError::NotReady | DocumentError::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => match error.kind() {
+                ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+                ErrorKind::Unavailable | ErrorKind::Full | ErrorKind::Stopped => {
+                    StatusCode::SERVICE_UNAVAILABLE
+                }
+                _ => StatusCode::INTERNAL_SERVER_ERROR,
+            },
         };
         Self(status, error.to_string())
     }

@@ -15,8 +15,11 @@ mod broken_links;
 mod budgets;
 mod closures;
 mod cluster;
+#[cfg(target_os = "linux")]
+mod default_memory_limit;
 mod disk;
 mod documents_recipe;
+mod documents_reset;
 mod embedding;
 mod error;
 mod executors;
@@ -31,6 +34,8 @@ mod joining;
 mod json_errors;
 mod keys;
 mod large_transfers;
+#[cfg(target_os = "linux")]
+mod lease_fairness;
 mod leave_on_stop;
 mod leaving;
 mod lifecycle;

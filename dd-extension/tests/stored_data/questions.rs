@@ -38,7 +38,7 @@ pub(crate) async fn ask(node: &Node, question: &str) -> String {
         ["primary"] => primary(store).await,
         ["campaign", role] => campaign(store, role).await,
         ["document", name] => document(store, name),
-        ["sync", name, device, task] => sync(store, name, device.parse().unwrap(), task),
+        ["sync", name, device, task] => sync(store, name, device.parse().unwrap(), task).await,
         _ => panic!("unknown question: {question}"),
     }
 }
@@ -71,7 +71,10 @@ async fn spend(store: &Store, name: &str, units: u64) -> String {
 /// Returns the data of the web session `id`, as JSON.
 async fn session(store: &Store, id: &str) -> String {
     let record = Sessions::new(store).load(&id.parse().unwrap()).await;
-    let data = record.unwrap().map(|it| BTreeMap::from_iter(it.data));
+    let data = record.unwrap().map(|mut it| {
+        it.data.remove("dd.request");
+        BTreeMap::from_iter(it.data)
+    });
     serde_json::to_string(&data).unwrap()
 }
 
@@ -113,13 +116,16 @@ fn document(store: &Store, name: &str) -> String {
 }
 
 /// Lets a new `device` add `task` and sync with the document `name`. Returns the device's tasks.
-fn sync(store: &Store, name: &str, device: u64, task: &str) -> String {
+async fn sync(store: &Store, name: &str, device: u64, task: &str) -> String {
     let lists = documents(store);
     let mut tasks = Causal::<Tasks>::new(ReplicaId::new(device, 1));
     tasks.update(|it| it.insert(task, &false)).unwrap();
     while tasks.needs_sync("server") {
         let request = tasks.sync_message("server");
-        let response = lists.sync(name, &device.to_string(), &request).unwrap();
+        let response = lists
+            .sync(name, &device.to_string(), &request)
+            .await
+            .unwrap();
         tasks.receive("server", &response).unwrap();
     }
     values::list(tasks.view().keys())

@@ -27,7 +27,7 @@ impl Balanced {
             write(&mut original, key, "note");
         }
         let nodes = open_all(&cluster);
-        nodes[0].merge(NAME, &original.save()).unwrap();
+        nodes[0].merge(NAME, &original.save()).wait().unwrap();
         cluster.converged().await;
         let devices = (1..=4).map(|id| original.fork(ReplicaId::new(id, 1)).unwrap());
         let mut all = Self {
@@ -49,7 +49,9 @@ impl Balanced {
         write(device, self.rng.below(IDS as usize) as u32, "edited");
         for _ in 0..3 * MAX_REQUESTS {
             let request = device.sync_message("server");
-            let response = self.nodes[self.rng.below(3)].sync(NAME, &at.to_string(), &request);
+            let response = self.nodes[self.rng.below(3)]
+                .sync(NAME, &at.to_string(), &request)
+                .wait();
             let response = response.unwrap();
             sleep(ROUND_TRIP).await;
             device.receive("server", &response).unwrap();
@@ -123,7 +125,7 @@ async fn after_an_eviction_a_refused_edit_is_reported_one_request_later() {
         for key in 0..IDS {
             let mut other = device(u64::from(key) + 2);
             write(&mut other, key % 10, "note");
-            node.merge(NAME, &other.save()).unwrap();
+            node.merge(NAME, &other.save()).wait().unwrap();
             phone.merge(&other).unwrap();
         }
         sync(&mut phone, &node).unwrap();
@@ -132,16 +134,16 @@ async fn after_an_eviction_a_refused_edit_is_reported_one_request_later() {
         node.compact(NAME).unwrap();
         write(&mut phone, 0, &"x".repeat(150_000));
         let (name, mut message) = (phone.replica().to_string(), phone.sync_message("server"));
-        let refused = node.sync(NAME, &name, &message);
+        let refused = node.sync(NAME, &name, &message).wait();
         assert!(matches!(refused, Err(DocumentError::TooLarge { .. })));
         if is_evicted {
             node = open();
-            let response = node.sync_read_only(NAME, &name, &message).unwrap();
+            let response = node.sync_read_only(NAME, &name, &message).wait().unwrap();
             phone.receive("server", &response.message).unwrap();
             assert!(!response.has_ignored_edits && phone.needs_sync("server"));
             message = phone.sync_message("server");
         }
-        let response = node.sync_read_only(NAME, &name, &message).unwrap();
+        let response = node.sync_read_only(NAME, &name, &message).wait().unwrap();
         assert!(response.has_ignored_edits);
     }
 }

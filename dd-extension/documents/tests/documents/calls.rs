@@ -42,7 +42,7 @@ async fn reads_and_polls_write_nothing() {
     put(&node, 1, "bread");
     let before = raw::all(&store);
     sync(&mut device(2), &node).unwrap();
-    node.merge(NAME, &node.save(NAME).unwrap()).unwrap();
+    node.merge(NAME, &node.save(NAME).unwrap()).wait().unwrap();
     assert_eq!(node.update(NAME, |notes| notes.remove(&7)), Ok(false));
     assert_eq!(raw::all(&store), before);
 }
@@ -53,8 +53,10 @@ async fn a_device_continues_with_a_document_that_was_imported_and_renamed() {
     let node = open::<Notes>(&cluster.store("a"));
     let mut phone = device(1);
     (0..100).for_each(|key| write(&mut phone, key, "a note"));
-    node.merge("draft", &phone.encode()).unwrap();
-    node.merge(NAME, &node.save("draft").unwrap()).unwrap();
+    node.merge("draft", &phone.encode()).wait().unwrap();
+    node.merge(NAME, &node.save("draft").unwrap())
+        .wait()
+        .unwrap();
     write(&mut phone, 100, "later");
     sync(&mut phone, &node).unwrap();
     assert_eq!(keys(&node).len(), 101);
@@ -86,7 +88,7 @@ async fn calls_fail_until_the_store_is_ready() {
         request(&mut device(1), &node).err(),
         node.get(NAME).err(),
         node.update(NAME, |notes| notes.insert(&2, "milk")).err(),
-        node.merge(NAME, &device::<Notes>(1).save()).err(),
+        node.merge(NAME, &device::<Notes>(1).save()).wait().err(),
         node.save(NAME).err(),
         node.unmerged(NAME).err(),
         node.delete(NAME).err(),
@@ -151,10 +153,16 @@ async fn another_type_is_an_error_that_names_both() {
     let mut other = device::<OrSet<u8>>(1);
     let invalid = DocumentError::Invalid(LoadError::Shape);
     let message = other.sync_message("server");
-    assert_eq!(notes.sync(NAME, "phone", &message), Err(invalid.clone()));
-    assert_eq!(notes.merge(NAME, &other.save()), Err(invalid));
+    assert_eq!(
+        notes.sync(NAME, "phone", &message).wait(),
+        Err(invalid.clone())
+    );
+    assert_eq!(notes.merge(NAME, &other.save()).wait(), Err(invalid));
     let damaged = DocumentError::Invalid(LoadError::Checksum);
-    assert_eq!(notes.sync(NAME, "phone", &message[1..]), Err(damaged));
+    assert_eq!(
+        notes.sync(NAME, "phone", &message[1..]).wait(),
+        Err(damaged)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,7 +222,7 @@ async fn a_device_that_has_diverged_is_told_behind_a_balancer() {
     cluster.converged().await;
 
     let mut results = nodes.iter().cycle().take(MAX_REQUESTS).map(|node| {
-        let response = node.sync(NAME, "twin", &twin.sync_message("server"));
+        let response = node.sync(NAME, "twin", &twin.sync_message("server")).wait();
         twin.receive("server", &response.unwrap())
     });
     assert!(results.any(|result| result == Err(SyncError::Diverged)));

@@ -53,7 +53,7 @@ async fn a_removed_element_leaves_a_single_record_and_no_device_brings_it_back()
     // One device still has the element, and the other its tombstone.
     for (device, item) in [(&mut offline, "milk"), (&mut phone, "tea")] {
         device.update(|set| set.insert(item)).unwrap();
-        node.merge(NAME, &device.save()).unwrap();
+        node.merge(NAME, &device.save()).wait().unwrap();
         sync(device, &node).unwrap();
     }
     assert!(phone.view().iter().eq(["bread", "milk", "tea"]));

@@ -32,7 +32,7 @@ async fn every_call_fails_after_a_delete_and_the_device_keeps_its_edits() {
         request(&mut phone, &b).err(),
         b.get(NAME).err(),
         b.update(NAME, |notes| notes.insert(&3, "milk")).err(),
-        b.merge(NAME, &phone.save()).err(),
+        b.merge(NAME, &phone.save()).wait().err(),
         b.save(NAME).err(),
     ];
     assert_eq!(errors, [const { Some(Deleted) }; 5]);

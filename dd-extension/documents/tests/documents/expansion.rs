@@ -38,8 +38,8 @@ mod slow {
             let (before, long) = (raw::all(&store), "x".repeat(LONG_TAG));
             tag(&mut phone, 0..CARDS, &long);
             let (name, request) = (phone.replica().to_string(), phone.sync_message("server"));
-            assert_too_large(node.sync(NAME, &name, &request));
-            assert_too_large(node.sync_read_only(NAME, &name, &request));
+            assert_too_large(node.sync(NAME, &name, &request).wait());
+            assert_too_large(node.sync_read_only(NAME, &name, &request).wait());
             assert_eq!(raw::all(&store), before);
 
             // The node does not suspect the device, whose changes are accepted once they fit.
@@ -68,7 +68,7 @@ mod slow {
         });
         removed.unwrap();
         assert_too_large(sync(&mut phone, &node));
-        assert_too_large(node.merge(NAME, &phone.save()));
+        assert_too_large(node.merge(NAME, &phone.save()).wait());
     }
 
     #[tokio::test(start_paused = true)]
@@ -95,7 +95,7 @@ mod slow {
         let mut cut_short = phone.encode();
         cut_short.pop();
         for bytes in [phone.save(), cut_short, [saved, bytes].concat()] {
-            assert_too_large(node.merge(NAME, &bytes));
+            assert_too_large(node.merge(NAME, &bytes).wait());
         }
         assert!(node.get(NAME).unwrap().view().is_empty());
     }
@@ -112,7 +112,7 @@ mod slow {
         phone.update(|all| all.remove(&0)).unwrap();
         assert_eq!(phone.forget([]), 1);
         sync(&mut phone, &node).unwrap();
-        node.merge(NAME, &phone.save()).unwrap();
+        node.merge(NAME, &phone.save()).wait().unwrap();
         let loaded = open::<Tags>(&cluster.store("a")).get(NAME).unwrap();
         assert_eq!(loaded.view().len(), CARDS as usize - 1);
     }

@@ -38,9 +38,12 @@ async fn a_document_grows_up_to_the_payload_limit_and_still_fits_a_request() {
     let max = node.max_request_size();
     let too_large = DocumentError::RequestTooLarge { len: max + 1, max };
     let request = vec![0; max + 1];
-    assert_eq!(node.sync(NAME, "phone", &request), Err(too_large.clone()));
-    assert_eq!(node.merge(NAME, &request), Err(too_large));
-    let refused = node.sync(NAME, "phone", &request[1..]);
+    assert_eq!(
+        node.sync(NAME, "phone", &request).wait(),
+        Err(too_large.clone())
+    );
+    assert_eq!(node.merge(NAME, &request).wait(), Err(too_large));
+    let refused = node.sync(NAME, "phone", &request[1..]).wait();
     assert!(matches!(refused, Err(DocumentError::Invalid(_))));
 }
 
@@ -151,10 +154,14 @@ async fn too_many_unreadable_records_stop_writes_but_not_reads() {
     write(&mut phone, 2, "milk");
 
     // The remedy in the manual. The service sends the phone's requests to the new name.
-    node.merge("moved", &node.save(NAME).unwrap()).unwrap();
+    node.merge("moved", &node.save(NAME).unwrap())
+        .wait()
+        .unwrap();
     node.delete(NAME).unwrap();
     while phone.needs_sync("server") {
-        let response = node.sync("moved", "phone", &phone.sync_message("server"));
+        let response = node
+            .sync("moved", "phone", &phone.sync_message("server"))
+            .wait();
         phone.receive("server", &response.unwrap()).unwrap();
     }
     assert!(node.get("moved").unwrap().view().keys().eq([1, 2]));

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod aged;
+mod blocking;
 mod calls;
 mod compaction;
 mod deletes;
@@ -34,6 +35,15 @@ const JANITOR_DELAY: Duration = Duration::from_secs(11);
 /// More requests than any sync needs.
 const MAX_REQUESTS: usize = 12;
 
+/// Blocks on a call, so that no task of the cluster runs meanwhile.
+trait Wait: Future + Sized {
+    fn wait(self) -> Self::Output {
+        futures::executor::block_on(tokio::task::coop::unconstrained(self))
+    }
+}
+
+impl<F: Future> Wait for F {}
+
 async fn three_nodes() -> Cluster {
     TestCluster::start(StoreConfig::default()).await
 }
@@ -58,7 +68,9 @@ fn device<T: Crdt>(number: u64) -> Causal<T> {
 /// Sends one request, and returns the bytes of the response.
 fn request<T: Crdt>(device: &mut Causal<T>, node: &Documents<T>) -> Result<usize, DocumentError> {
     let name = device.replica().to_string();
-    let response = node.sync(NAME, &name, &device.sync_message("server"))?;
+    let response = node
+        .sync(NAME, &name, &device.sync_message("server"))
+        .wait()?;
     device.receive("server", &response).unwrap();
     Ok(response.len())
 }

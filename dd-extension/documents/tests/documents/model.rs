@@ -214,15 +214,15 @@ impl Life {
             .with_max_size(self.rng.below(30_000));
         let (name, message) = (device.to_string(), board.sync_message("server"));
         let before = raw::all(&store);
-        let response = match node.sync(NAME, &name, &message) {
+        let response = match node.sync(NAME, &name, &message).wait() {
             Err(DocumentError::TooLarge { .. }) => {
-                let mut response = node.sync_read_only(NAME, &name, &message).unwrap();
+                let mut response = node.sync_read_only(NAME, &name, &message).wait().unwrap();
                 // An eviction between the two calls makes the node ask for the device's context.
                 if !response.has_ignored_edits && has_small_cache {
                     board.receive("server", &response.message).unwrap();
                     assert!(board.needs_sync("server"));
                     let message = board.sync_message("server");
-                    response = node.sync_read_only(NAME, &name, &message).unwrap();
+                    response = node.sync_read_only(NAME, &name, &message).wait().unwrap();
                 }
                 assert!(response.has_ignored_edits && raw::all(&store) == before);
                 *self.counts.entry("refusals").or_default() += 1;
@@ -249,7 +249,9 @@ impl Life {
         let (name, board) = (format!("viewer {viewer}"), &mut self.viewers[viewer]);
         let before = raw::all(&store);
         let has_ignored_edits = (0..MAX_REQUESTS).find_map(|_| {
-            let response = node.sync_read_only(NAME, &name, &board.sync_message("server"));
+            let response = node
+                .sync_read_only(NAME, &name, &board.sync_message("server"))
+                .wait();
             let response = response.unwrap();
             board.receive("server", &response.message).unwrap();
             let is_ignored = response.has_ignored_edits;

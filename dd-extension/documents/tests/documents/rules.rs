@@ -268,7 +268,7 @@ async fn a_whole_value_that_only_changes_the_digest_reaches_all_nodes() {
     let increment = adder.update(|counts| counts.entry(&0).add(1)).unwrap();
     phone.apply(&increment.delta).unwrap();
     sync(&mut adder, &a).unwrap();
-    a.merge(NAME, &careless.save()).unwrap();
+    a.merge(NAME, &careless.save()).wait().unwrap();
     cluster.converged().await;
     assert_eq!([&a, &b].map(count), [Some(6); 2]);
 

@@ -29,7 +29,7 @@ async fn each_call_that_writes_is_limited() {
     let before = raw::all(&store);
     write(&mut phone, 2, &half);
     assert_too_large(sync(&mut phone, &node.clone()));
-    assert_too_large(node.merge(NAME, &phone.save()));
+    assert_too_large(node.merge(NAME, &phone.save()).wait());
     assert_too_large(node.update(NAME, |notes| notes.insert(&2, &half)));
     assert_eq!(raw::all(&store), before);
 
@@ -83,7 +83,7 @@ async fn a_document_at_the_limit_is_accepted_whole() {
         store.delete(&raw::key()).unwrap();
         sync(&mut phone, &node).unwrap();
         assert!(node.get(NAME).unwrap().view() == phone.view());
-        node.merge("copy", &phone.save()).unwrap();
+        node.merge("copy", &phone.save()).wait().unwrap();
         assert!(node.get("copy").unwrap().view() == phone.view());
     }
 }
@@ -117,7 +117,7 @@ async fn a_document_far_above_the_limit_opens_syncs_and_shrinks() {
     let mut phone = device(1);
     sync(&mut phone, &node).unwrap();
     sync(&mut phone, &node).unwrap();
-    node.merge(NAME, &phone.save()).unwrap();
+    node.merge(NAME, &phone.save()).wait().unwrap();
     assert_too_large(node.update(NAME, |set| set.insert(&30_000)));
 
     // The tombstone and the new ID take more than the element.
@@ -138,13 +138,13 @@ async fn the_request_limit_follows_the_size_limit_and_the_stored_document() {
 
     let mut phone = device(1);
     write(&mut phone, 1, &"x".repeat(2 << 20));
-    let refused = with(MAX_SIZE).merge(NAME, &phone.save());
+    let refused = with(MAX_SIZE).merge(NAME, &phone.save()).wait();
     assert!(matches!(
         refused,
         Err(DocumentError::RequestTooLarge { .. })
     ));
-    unlimited.merge(NAME, &phone.save()).unwrap();
-    with(MAX_SIZE).merge(NAME, &phone.save()).unwrap();
+    unlimited.merge(NAME, &phone.save()).wait().unwrap();
+    with(MAX_SIZE).merge(NAME, &phone.save()).wait().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,9 +181,12 @@ async fn a_bulk_import_is_refused_before_it_is_decoded() {
         let (len, max) = (4000 * (64 + size_of::<u32>()), MAX_SIZE);
         let error = DocumentError::TooLarge { len, max };
         let request = phone.sync_message("server");
-        assert_eq!(node.sync(NAME, "phone", &request), Err(error.clone()));
-        assert_eq!(node.merge(NAME, &phone.save()), Err(error));
-        let response = node.sync_read_only(NAME, "phone", &request).unwrap();
+        assert_eq!(
+            node.sync(NAME, "phone", &request).wait(),
+            Err(error.clone())
+        );
+        assert_eq!(node.merge(NAME, &phone.save()).wait(), Err(error));
+        let response = node.sync_read_only(NAME, "phone", &request).wait().unwrap();
         assert!(response.has_ignored_edits);
     }
 }
@@ -233,9 +236,9 @@ async fn a_large_request_inside_an_update_fails_instead_of_waiting() {
     let cluster = one_node(StoreConfig::default()).await;
     let (node, mut phone) = (limited::<Notes>(&cluster.store("a")), device(1));
     write(&mut phone, 1, &"x".repeat(80_000));
-    let inner = node.update(NAME, |_| node.merge(NAME, &phone.save()));
+    let inner = node.update(NAME, |_| node.merge(NAME, &phone.save()).wait());
     assert_eq!(inner, Ok(Err(dd_store::StoreError::InsideClosure.into())));
-    node.merge(NAME, &phone.save()).unwrap();
+    node.merge(NAME, &phone.save()).wait().unwrap();
     assert_eq!(keys(&node), [1]);
 }
 
@@ -257,6 +260,6 @@ async fn entries_that_a_record_of_a_file_removes_do_not_count() {
     else {
         panic!("the file has no record");
     };
-    assert_too_large(node.merge(NAME, &saved));
-    node.merge(NAME, &[saved, bytes].concat()).unwrap();
+    assert_too_large(node.merge(NAME, &saved).wait());
+    node.merge(NAME, &[saved, bytes].concat()).wait().unwrap();
 }

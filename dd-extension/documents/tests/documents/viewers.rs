@@ -16,7 +16,10 @@ fn poll<'a>(
     let mut bytes = 0;
     for node in nodes.into_iter().cycle().take(MAX_REQUESTS) {
         let request = viewer.sync_message("server");
-        let response = node.sync_read_only(NAME, "viewer", &request).unwrap();
+        let response = node
+            .sync_read_only(NAME, "viewer", &request)
+            .wait()
+            .unwrap();
         viewer.receive("server", &response.message).unwrap();
         bytes += request.len() + response.message.len();
         let has_ignored_edits = response.has_ignored_edits;
@@ -119,9 +122,13 @@ async fn a_request_that_was_refused_for_its_size_can_be_answered() {
         for key in 0..3 {
             put(&node, 10 * id as u32 + key, "later");
             let request = phone.sync_message("server");
-            let refused = node.sync(NAME, &phone.replica().to_string(), &request);
+            let refused = node
+                .sync(NAME, &phone.replica().to_string(), &request)
+                .wait();
             assert!(matches!(refused, Err(DocumentError::TooLarge { .. })));
-            let response = node.sync_read_only(NAME, &phone.replica().to_string(), &request);
+            let response = node
+                .sync_read_only(NAME, &phone.replica().to_string(), &request)
+                .wait();
             let response = response.unwrap();
             phone.receive("server", &response.message).unwrap();
             assert!(response.has_ignored_edits);
@@ -139,12 +146,14 @@ async fn a_viewer_gets_errors_and_learns_that_it_has_diverged() {
     write(&mut twin, 2, "milk");
     sync(&mut phone, &node).unwrap();
     let mut answer = || {
-        let response = node.sync_read_only(NAME, "twin", &twin.sync_message("server"))?;
+        let response = node
+            .sync_read_only(NAME, "twin", &twin.sync_message("server"))
+            .wait()?;
         Ok(twin.receive("server", &response.message))
     };
     assert!((0..MAX_REQUESTS).any(|_| answer() == Ok(Err(crdt_core::SyncError::Diverged))));
 
-    let damaged = node.sync_read_only(NAME, "twin", b"not a message");
+    let damaged = node.sync_read_only(NAME, "twin", b"not a message").wait();
     assert!(matches!(damaged, Err(DocumentError::Invalid(_))));
     node.delete(NAME).unwrap();
     assert_eq!(answer(), Err(DocumentError::Deleted));

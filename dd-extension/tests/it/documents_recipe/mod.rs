@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dd_extension::documents::{DocumentError, Documents};
 use dd_extension::types::{Causal, LwwMap, ReplicaId, SyncError, Timestamp};
-use dd_extension::{BarrierError, Consistency, Error, Store, StoreConfig, Token};
+use dd_extension::{Consistency, Error, ErrorKind, Store, StoreConfig, Token};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
@@ -29,6 +29,8 @@ struct Caller {
 
 /// The message for the device, and whether its edits were ignored.
 type Response = (Vec<u8>, bool);
+/// The HTTP status of a request that has failed.
+type Status = u16;
 
 impl Service {
     fn new(store: Store) -> Self {
@@ -43,15 +45,20 @@ impl Service {
         caller: Caller,
         request: Vec<u8>,
         token: Option<&Token>,
-    ) -> Result<Response, Error> {
+    ) -> Result<Response, Status> {
         if let Some(token) = token {
-            self.store.caught_up_to(token).await?;
+            let caught_up = self.store.caught_up_to(token).await;
+            caught_up.map_err(|error| status(error.kind()))?;
         }
-        let lists = self.lists.clone();
-        let response = spawn_blocking(move || sync(&lists, caller, &request)).await;
+        let response = sync(&self.lists, caller, &request).await;
         // Don't report an edit or a delete before it can survive this node's crash.
-        self.store.confirmed_seen(Consistency::majority()).await?;
-        Ok(response.map_err(Error::other)??)
+        let confirmed = self.store.confirmed_seen(Consistency::majority()).await;
+        confirmed.map_err(|error| status(error.kind()))?;
+        response.map_err(|error| match error {
+            DocumentError::Deleted => 410,
+            DocumentError::RequestTooLarge { .. } | DocumentError::TooLarge { .. } => 413,
+            error => status(error.kind()),
+        })
     }
 
     /// Answers the load balancer's probe. Without a majority, this node would fail all requests.
@@ -60,32 +67,28 @@ impl Service {
     }
 }
 
-fn sync(lists: &Documents<Tasks>, by: Caller, request: &[u8]) -> Result<Response, DocumentError> {
+async fn sync(
+    lists: &Documents<Tasks>,
+    by: Caller,
+    request: &[u8],
+) -> Result<Response, DocumentError> {
     if by.may_write {
-        match lists.sync(by.list, by.device, request) {
+        match lists.sync(by.list, by.device, request).await {
             // The device still gets the edits of others.
             Err(DocumentError::TooLarge { .. }) => {}
             response => return Ok((response?, false)),
         }
     }
-    let response = lists.sync_read_only(by.list, by.device, request)?;
+    let response = lists.sync_read_only(by.list, by.device, request).await?;
     Ok((response.message, response.has_ignored_edits))
 }
 
-/// Returns `true` if another node may succeed. Over HTTP, that is the status 503.
-fn is_unavailable(error: &Error) -> bool {
-    use DocumentError::{NotReady, Store};
-    error.downcast_ref::<BarrierError>().is_some()
-        || matches!(error.downcast_ref(), Some(NotReady | Store(_)))
-}
-
-/// Returns `true` if the request was refused for its size. Over HTTP, that is the status 413.
-fn is_too_large(error: &Error) -> bool {
-    use DocumentError::{RequestTooLarge, TooLarge};
-    matches!(
-        error.downcast_ref(),
-        Some(RequestTooLarge { .. } | TooLarge { .. })
-    )
+fn status(kind: ErrorKind) -> Status {
+    match kind {
+        ErrorKind::Unavailable | ErrorKind::Full | ErrorKind::Stopped => 503,
+        ErrorKind::Invalid => 400,
+        _ => 500,
+    }
 }
 
 /// How a poll has ended. Show that to the user.
@@ -116,7 +119,7 @@ impl Backoff {
 async fn poll(
     tasks: &mut Causal<Tasks>,
     backoff: &mut Backoff,
-    mut send: impl AsyncFnMut(Vec<u8>) -> Result<Response, Error>,
+    mut send: impl AsyncFnMut(Vec<u8>) -> Result<Response, Status>,
 ) -> Result<Outcome, Error> {
     let mut answers = 0;
     // A poll usually takes one or two requests.
@@ -127,12 +130,14 @@ async fn poll(
             false => tasks.sync_message("server"),
         };
         let (message, has_ignored_edits) = match send(request).await {
-            Err(error) if is_unavailable(&error) => continue,
-            Err(error) if is_too_large(&error) && !is_waiting => {
+            Ok(response) => response,
+            // The next request may reach another node.
+            Err(503) => continue,
+            Err(413) if !is_waiting => {
                 backoff.extend();
                 continue;
             }
-            response => response?,
+            Err(status) => return Err(Error::other(format!("the service answered {status}"))),
         };
         match tasks.receive("server", &message) {
             Ok(()) | Err(SyncError::Rejected) => {}
@@ -176,7 +181,9 @@ async fn main() -> Result<(), Error> {
     assert_eq!(outcome, Outcome::Synced);
 
     // The service edits too. It notifies the screen with a token, so that any node can answer.
-    b.lists.update("ann-1", |it| it.insert("milk", &false))?;
+    let lists = b.lists.clone();
+    let edit = spawn_blocking(move || lists.update("ann-1", |it| it.insert("milk", &false)));
+    edit.await.map_err(Error::other)??;
     let token = Some(&b.store.token()?);
     let send = async |request| c.respond(viewer, request, token).await;
     poll(&mut screen, &mut Backoff::default(), send).await?;

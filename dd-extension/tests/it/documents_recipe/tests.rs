@@ -120,10 +120,7 @@ async fn a_poll_ends_at_a_captive_portal_and_at_a_deleted_list() {
         a.respond(WRITER, it, None).await
     })
     .await;
-    assert_eq!(
-        error.unwrap_err().downcast_ref(),
-        Some(&DocumentError::Deleted)
-    );
+    assert_eq!(error.unwrap_err().to_string(), "the service answered 410");
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,7 +14,7 @@ use dd_extension::types::{Crdt, OrMap, OrSet, PnCounterMap};
 use dd_extension::{
     Cluster, ClusterConfig, Consistency, DistributedData, Identity, Store, StoreConfig,
 };
-use tokio::runtime::Runtime;
+use tokio::runtime::{Handle, Runtime};
 
 /// The tags of each card.
 pub(super) type Board = OrMap<u32, OrSet<String>>;
@@ -91,11 +91,11 @@ impl DocumentsNode {
                     let (mut reader, mut head) = (BufReader::new(&stream), String::new());
                     reader.read_line(&mut head)?;
                     let (status, response) = if head.starts_with(DEEP) {
-                        respond::<Deep>(&deep, &head, reader)?
+                        respond::<Deep>(&handle, &deep, &head, reader)?
                     } else if head.starts_with(COUNTERS) {
-                        respond::<DeepCounters>(&counters, &head, reader)?
+                        respond::<DeepCounters>(&handle, &counters, &head, reader)?
                     } else {
-                        respond::<Board>(&boards, &head, reader)?
+                        respond::<Board>(&handle, &boards, &head, reader)?
                     };
                     handle.block_on(store.confirmed_seen(Consistency::majority()))?;
                     anyhow::Ok(stream.write_all(&[&[status as u8], &response[..]].concat())?)
@@ -129,6 +129,7 @@ impl DocumentsNode {
 }
 
 fn respond<T: Crdt>(
+    runtime: &Handle,
     boards: &Documents<T>,
     head: &str,
     mut stream: impl Read,
@@ -140,11 +141,11 @@ fn respond<T: Crdt>(
     if std::io::copy(&mut stream, &mut std::io::sink())? > 0 {
         return Ok((Status::TooLarge, Vec::new()));
     }
-    match boards.sync(name, device, &request) {
+    match runtime.block_on(boards.sync(name, device, &request)) {
         Err(DocumentError::TooLarge { .. }) => {}
         response => return Ok((Status::Stored, response?)),
     }
-    match boards.sync_read_only(name, device, &request) {
+    match runtime.block_on(boards.sync_read_only(name, device, &request)) {
         Err(DocumentError::TooLarge { .. }) => Ok((Status::TooLarge, Vec::new())),
         response => Ok((Status::Ignored, response?.message)),
     }
