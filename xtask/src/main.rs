@@ -19,7 +19,7 @@ use std::process::{ExitCode, Stdio};
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
-use dd_processes::cargo::{Profile, build};
+use dd_processes::cargo::{Profile, build_with};
 
 /// Development tasks for this project
 #[derive(Debug, Parser)]
@@ -93,7 +93,7 @@ fn forward(mut args: Vec<OsString>) -> Result<ExitCode> {
 
 /// Builds and runs the workspace binary `program`, and returns its exit code.
 fn run(program: &str, profile: Profile, args: &[OsString]) -> Result<ExitCode> {
-    let path = build(program, profile)?;
+    let path = build_with(program, profile, tools::features(args))?;
     let status = std::process::Command::new(path)
         .args(args)
         .stdin(Stdio::inherit())

@@ -1,5 +1,7 @@
 //! The commands that other programs in the workspace implement.
 
+use std::ffi::OsStr;
+
 use anyhow::{Result, bail};
 use dd_processes::cargo::Profile;
 
@@ -45,6 +47,16 @@ pub(crate) fn find(command: &str) -> Result<(&'static str, Profile)> {
         _ if PROCESS_CHECKS.contains(&command) => ("process-checks", Profile::current()),
         _ => bail!("unknown command {command:?}: see `cargo xtask --help`"),
     })
+}
+
+/// Returns the features that the command line `args` needs in addition to the workspace's.
+pub(crate) fn features(args: &[impl AsRef<OsStr>]) -> &'static [&'static str] {
+    let has = |word| args.iter().any(|arg| arg.as_ref() == word);
+    // The spans slow down every call, so no other build has them.
+    match has("experiment") && has("stalls") && !has("--no-holds") {
+        true => &["dd-store/lock-spans"],
+        false => &[],
+    }
 }
 
 /// Lists the commands, for the end of `cargo xtask --help`.

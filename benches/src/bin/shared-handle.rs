@@ -22,7 +22,11 @@ const ROUND_TIME: Duration = Duration::from_millis(100);
 const BATCH: u32 = 10_000;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let runtime = Builder::new_current_thread().enable_time().build()?;
+    // The store's task must keep running, or calls from the measuring threads would fail.
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_time()
+        .build()?;
     let _entered = runtime.enter();
     let node: NodeId = "a".parse()?;
     let transport = mesh::connect(std::slice::from_ref(&node))

@@ -14,8 +14,8 @@ pub fn cargo() -> Command {
 
 /// Returns a command without the package variables that cargo set for this process.
 ///
-/// The build script of `ring` reads some of them. If they were inherited, alternating between
-/// manual builds and xtask would rebuild everything that depends on `ring`.
+/// The build scripts of dependencies can read them. If they were inherited, alternating between
+/// manual builds and xtask would rebuild everything that depends on such a crate.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
@@ -91,11 +91,20 @@ impl Profile {
 /// Fails if cargo cannot be run, the build fails, or cargo reports no executable. Compiler
 /// diagnostics go to stderr.
 pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
+    build_with(program, profile, &[])
+}
+
+/// Like [`build`], with `features` that the workspace does not enable, such as `dd-store/lock-spans`.
+///
+/// # Errors
+///
+/// See [`build`].
+pub fn build_with(program: &str, profile: Profile, features: &[&str]) -> Result<PathBuf> {
     eprintln!("Building {program}.");
     let selection: &[&str] = match program {
         // Their manifests explain why these are declared as examples.
         "lab" | "experiments" => &["--example"],
-        "workers" | "service" | "carts" | "over_mqtt" => &["--example"],
+        "workers" | "service" | "web_service" | "carts" | "over_mqtt" => &["--example"],
         // `dd-extension` has a binary of the same name.
         "dd-node" => &["--workspace", "--exclude=dd-extension", "--bin"],
         _ => &["--bin"],
@@ -103,6 +112,7 @@ pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
     let built = artifacts(
         profile
             .cargo(&["build", "--quiet"])
+            .args(features.iter().map(|it| format!("--features={it}")))
             .args(selection)
             .arg(program),
     );

@@ -13,6 +13,8 @@ use crate::store::{BATCH, some};
 use crate::{counted, mesh};
 
 const RUNNING: &str = "the store is running";
+/// Time that a store needs to notice that its runtime runs again. Until then, calls cost more.
+const RECOVERY_TIME: Duration = Duration::from_millis(1200);
 
 /// Returns the 16-byte key of counter `n`.
 fn key(n: u64) -> Key<PnCounter> {
@@ -23,7 +25,8 @@ fn add(store: &Store, key: &Key<PnCounter>) {
     store.update(key, |counter| counter.add(1)).expect(RUNNING);
 }
 
-/// Stores whose tasks only run inside `runtime.block_on`.
+/// Stores whose tasks only run inside `runtime.block_on`. Enter the runtime for other calls, or
+/// they fail once the tasks have not run for a few seconds.
 struct Nodes {
     stores: Vec<Store>,
     _running: Vec<(Cluster, DistributedData)>,
@@ -61,15 +64,23 @@ impl Nodes {
         // Fill twice. Otherwise most counted writes would make a sequence number one byte longer,
         // which is rare in a running store.
         for _ in 0..2 {
+            let _entered = nodes.runtime.enter();
             (0..size).for_each(|n| add(&nodes.stores[0], &key(n)));
             nodes.settle();
         }
+        nodes
+            .runtime
+            .block_on(async { tokio::time::sleep(RECOVERY_TIME).await });
         nodes
     }
 
     /// Runs the stores until all are ready, and have the writes of the first.
     fn settle(&self) {
+        let _entered = self.runtime.enter();
         let marker = Key::<PnCounter>::new("~settled");
+        self.runtime
+            .block_on(self.stores[0].ready())
+            .expect(RUNNING);
         add(&self.stores[0], &marker);
         let value = |store: &Store| store.read(&marker, |c| c.value()).expect(RUNNING);
         let is_behind = |store: &Store| !store.is_ready() || value(store) != value(&self.stores[0]);
@@ -88,6 +99,7 @@ impl Nodes {
 /// not run meanwhile.
 fn with_store(size: u64, run: impl FnOnce(&Store, &[Key<PnCounter>])) -> usize {
     let nodes = Nodes::filled(1, size);
+    let _entered = nodes.runtime.enter();
     run(&nodes.stores[0], &some(size).map(key).collect::<Vec<_>>());
     BATCH as usize
 }
@@ -122,6 +134,7 @@ pub(crate) fn update(size: u64) -> usize {
 /// Counts updates on the first of three nodes, without the work of their tasks.
 pub(crate) fn update_with_peers(size: u64) -> usize {
     let nodes = Nodes::filled(3, size);
+    let _entered = nodes.runtime.enter();
     let keys: Vec<_> = some(size).map(key).collect();
     counted(&mut || keys.iter().for_each(|key| add(&nodes.stores[0], key)));
     BATCH as usize
@@ -131,6 +144,7 @@ pub(crate) fn update_with_peers(size: u64) -> usize {
 /// has a subscriber.
 pub(crate) fn update_beside_subscriber(size: u64) -> usize {
     let nodes = Nodes::filled(1, size);
+    let _entered = nodes.runtime.enter();
     let store = &nodes.stores[0];
     let _subscription = store.subscribe(&key(size)).expect(RUNNING);
     let keys: Vec<_> = some(size).map(key).collect();
@@ -186,6 +200,7 @@ pub(crate) fn add_through_handle(size: u64) -> usize {
 /// document does. The payload's size must not matter.
 pub(crate) fn diff_beside_large_payload(_size: u64) -> usize {
     let nodes = Nodes::filled(1, 0);
+    let _entered = nodes.runtime.enter();
     let store = &nodes.stores[0];
     let key = Key::<LwwMap<u64, String>>::new("map");
     let [before, after] = [(0, 500_000), (1, 10)].map(|(entry, len)| {

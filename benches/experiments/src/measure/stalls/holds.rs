@@ -2,10 +2,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rustix::time::{ClockId, clock_gettime};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -15,6 +16,7 @@ use tracing::{Event, Metadata, Subscriber};
 const MIN_RECORDED: Duration = Duration::from_micros(200);
 
 static HOLDS: Mutex<Vec<Hold>> = Mutex::new(Vec::new());
+static HAS_SPANS: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     /// The thread's current hold, whose `time` is still that of its start.
@@ -33,6 +35,16 @@ pub(super) struct Hold {
 /// Starts recording the holds of all stores in this process.
 pub(super) fn start() -> Result<()> {
     Ok(tracing::subscriber::set_global_default(Recorder)?)
+}
+
+/// Fails if the stores that have started report no holds.
+pub(super) fn check_spans() -> Result<()> {
+    ensure!(
+        HAS_SPANS.load(Ordering::Relaxed),
+        "this build lacks the feature `dd-store/lock-spans`: run `cargo xtask experiment stalls`, \
+         or pass --no-holds"
+    );
+    Ok(())
 }
 
 /// Stops recording the holds of the calling thread.
@@ -59,7 +71,11 @@ struct Recorder;
 
 impl Subscriber for Recorder {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target() == "dd_extension::lock"
+        let is_hold = metadata.target() == "dd_extension::lock";
+        if is_hold && !HAS_SPANS.load(Ordering::Relaxed) {
+            HAS_SPANS.store(true, Ordering::Relaxed);
+        }
+        is_hold
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {

@@ -98,6 +98,9 @@ impl Stalls {
             }
         };
         let mut nodes = threads::connected((0..NODES).map(start).collect::<Result<_>>()?)?;
+        if !self.no_holds {
+            holds::check_spans()?;
+        }
         let (writer, serving) = (&nodes[0].store, &nodes[1].store);
         write(&nodes, &STORED, self.keys, None)?;
         sleep(SETTLE_TIME);
