@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use dd_store::Store;
+
 use crate::checks::Excuse;
 use crate::nemesis::IDLE_TIMEOUT;
 use crate::process::Process;
+use crate::waits::MAX_HORIZON_WAIT;
 use crate::world::World;
 
 /// Time in which a node that has its data becomes ready next to a majority.
@@ -48,6 +51,7 @@ impl World {
                     + self.deaf_member_delay(node, process.started_at)
             }
         };
+        let limit = limit + self.horizon_delay(node, &process);
         if is_ready || age >= limit {
             let since = self.now() - limit.min(age);
             let trouble = process.trouble.get().since(since);
@@ -66,6 +70,19 @@ impl World {
                 .any(|other| cuts.went_deaf(self.name(other), self.name(node), since))
         };
         IDLE_TIMEOUT * u32::from(self.settings.has_quic && has_deaf_member())
+    }
+
+    /// Returns how long the `process` of `node` may wait to believe its deadlines. Without a majority of
+    /// voters, it first gives each silent member time to connect.
+    fn horizon_delay(&self, node: usize, process: &Process) -> Duration {
+        let since = process.started_at;
+        let has_deadlines = |store: &Store| store.by_bytes().view().values(1).has_deadlines();
+        let serves = |other| self.serves(other, node, since);
+        let is_voter = |other| serves(other) && self.has_converged_since_start(other, since);
+        let may_wait = !(0..self.size).all(serves)
+            && !self.is_majority(node, is_voter)
+            && process.store().is_some_and(has_deadlines);
+        MAX_HORIZON_WAIT * u32::from(may_wait)
     }
 
     /// Returns `true` if the members may not have listed `node` when its `process` started.

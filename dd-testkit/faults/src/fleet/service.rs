@@ -137,11 +137,12 @@ impl Fleet {
             return;
         };
         let may_be_loading = !self.has_complete_volume(pod);
+        let is_founder = self.ballast.borrow().is_empty();
         while let Some(answers) = readers.next().await {
             let expected = Expected {
                 may_be_loading,
-                has_data: self.has_loaded(pod),
-                needs_marker: !self.ballast.borrow().is_empty(),
+                has_data: is_founder || self.has_loaded(pod),
+                needs_marker: !is_founder,
                 loss: self.loss_of_all_data(self.history.ballast_at.get()),
             };
             for answer in answers {

@@ -204,6 +204,10 @@ fn a_restarted_node_updates_expired_keys_as_soon_as_it_is_ready() {
             cluster.wait(6).await;
             cluster.stop(node).await;
             cluster.wait(4).await;
+            // A node that has its data can read from a majority while it catches up.
+            if node > 0 {
+                cluster.wipe(node);
+            }
             cluster.start(node);
         }
         cluster.wait(2).await;
