@@ -5,10 +5,12 @@
 //! clients wrote. The clients then move on to the next node, so that each version overwrites and
 //! deletes what the other one wrote.
 
+mod idle_timeout;
 mod load;
 mod package;
 mod primary;
 mod release;
+mod sessions;
 mod workload;
 
 use std::path::{Path, PathBuf};
@@ -16,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use dd_processes::LAST_RELEASE;
 use dd_processes::cargo::{Profile, build};
@@ -40,7 +42,8 @@ const FILL_BATCH: usize = 50;
 /// Upgrade three nodes from an earlier commit one at a time under load, and roll them back
 ///
 /// Checks that no confirmed write is lost, no deleted key returns, counters and TTLs are right,
-/// ready nodes answer every command, the primary ports serve, and the nodes converge.
+/// ready nodes answer every command, the primary ports serve, and the nodes converge. Also checks
+/// that web sessions survive, and that `expire-all` replaces an idle timeout.
 #[derive(Debug, Args)]
 pub(crate) struct Upgrade {
     /// The Git revision to upgrade from. Its dd-node is built once, and kept in target/upgrade
@@ -49,6 +52,9 @@ pub(crate) struct Upgrade {
     /// Upgrade from this dd-node binary instead
     #[arg(long, value_name = "PATH", conflicts_with = "commit")]
     old: Option<PathBuf>,
+    /// The `web_service` example that belongs to `--old`, for the setup `sessions`
+    #[arg(long, value_name = "PATH", requires = "old")]
+    old_web_service: Option<PathBuf>,
     /// How the nodes are configured. Each setup gets a cluster of its own
     #[arg(
         long = "setup",
@@ -56,7 +62,7 @@ pub(crate) struct Upgrade {
         value_enum,
         value_delimiter = ','
     )]
-    #[arg(default_values = ["disks", "memory", "package"])]
+    #[arg(default_values = ["sessions", "disks", "memory", "package"])]
     setups: Vec<Setup>,
     /// First upgrade that commit's `service` example with its manifests, and roll it back. Needs
     /// root, and 0.1.8 or later
@@ -91,6 +97,8 @@ pub(crate) struct Upgrade {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Setup {
+    /// The nodes are the `web_service` example, whose users log in and out. Needs 0.1.8 or later
+    Sessions,
     /// Each node has a data directory
     Disks,
     /// No node has a data directory
@@ -140,20 +148,32 @@ impl Upgrade {
             };
             service::upgrade::up_and_down(&self.commit, &old, &new)?;
         }
-        let old = match &self.old {
-            Some(old) => old.clone(),
-            None => release::dd_node(&self.commit, profile)?,
-        };
-        let new = build("dd-node", profile)?;
         for &setup in &self.setups {
             println!("Setup: {setup:?}");
-            self.run_with(setup, &old, &new)
-                .with_context(|| format!("the setup {setup:?}"))?;
+            let outcome = match setup {
+                Setup::Sessions => self.run_web_service(profile),
+                Setup::Disks | Setup::Memory | Setup::Package => self.run_nodes(setup, profile),
+            };
+            outcome.with_context(|| format!("the setup {setup:?}"))?;
         }
         Ok(())
     }
 
-    fn run_with(&self, setup: Setup, old: &Path, new: &Path) -> Result<()> {
+    fn run_web_service(&self, profile: Profile) -> Result<()> {
+        let old = match (&self.old, &self.old_web_service) {
+            (None, _) => release::web_service(&self.commit, profile)?,
+            (Some(_), Some(old)) => old.clone(),
+            (Some(_), None) => bail!("pass --old-web-service too, or choose others with --setup"),
+        };
+        sessions::up_and_down(&old, &build("web_service", profile)?)
+    }
+
+    fn run_nodes(&self, setup: Setup, profile: Profile) -> Result<()> {
+        let old = &match &self.old {
+            Some(old) => old.clone(),
+            None => release::dd_node(&self.commit, profile)?,
+        };
+        let new = &build("dd-node", profile)?;
         let file = (setup == Setup::Package).then(|| OptionsFile::of_release(&self.commit));
         let mut file = file.transpose()?;
         let mut options = self.options();
@@ -164,7 +184,7 @@ impl Upgrade {
             secret: Some("upgrade"),
             disks: setup != Setup::Memory,
             redis: true,
-            status_pages: self.former_members > 0,
+            status_pages: true,
             primary: primary::is_supported_by(old)?,
             relays: false,
             fast_probes: false,
@@ -189,6 +209,7 @@ impl Upgrade {
         if self.former_members > 0 && cluster.settings.disks && file.is_none() {
             self.age(cluster).context("adding former members")?;
         }
+        let has_idle_timeout = idle_timeout::set(cluster).context("setting an idle timeout")?;
         let mut workloads = Vec::from_iter((0..NODES.len()).map(|n| Workload::new(n, self.seed)));
         self.fill(cluster, &mut workloads)
             .context("filling the store")?;
@@ -209,6 +230,13 @@ impl Upgrade {
                 }
                 // This direction gives every client a turn on a node that restarts.
                 workloads.rotate_left(1);
+            }
+            if has_idle_timeout {
+                let checked = match verb {
+                    "upgrade" => idle_timeout::replace(cluster),
+                    _ => idle_timeout::check_keys(cluster, true),
+                };
+                checked.with_context(|| format!("the idle timeout, after the last {verb}"))?;
             }
         }
         (0..NODES.len()).try_for_each(|at| cluster.terminate(at))?;

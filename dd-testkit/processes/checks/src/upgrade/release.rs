@@ -7,17 +7,26 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use dd_processes::cargo::{self, Profile, root};
 
+const DD_NODE: (&str, &str) = ("--bin", "dd-node");
+const WEB_SERVICE: (&str, &str) = ("--example", "web_service");
+
 /// Returns the `dd-node` of `revision`, which is built once and then kept in `target/upgrade`.
 pub(super) fn dd_node(revision: &str, profile: Profile) -> Result<PathBuf> {
-    let [node] = programs(revision, profile, [("--bin", "dd-node")])?;
+    let [node] = programs(revision, profile, [DD_NODE])?;
     Ok(node)
 }
 
-/// Returns the `service` example of `revision`. The same build yields its [`dd_node`].
+/// Returns the `service` example of `revision`. The same build yields its other programs.
 pub(super) fn service(revision: &str, profile: Profile) -> Result<PathBuf> {
-    let targets = [("--bin", "dd-node"), ("--example", "service")];
-    let [_, service] = programs(revision, profile, targets)?;
+    let targets = [DD_NODE, WEB_SERVICE, ("--example", "service")];
+    let [.., service] = programs(revision, profile, targets)?;
     Ok(service)
+}
+
+/// Returns the `web_service` example of `revision`. The same build yields its [`dd_node`].
+pub(super) fn web_service(revision: &str, profile: Profile) -> Result<PathBuf> {
+    let [_, web_service] = programs(revision, profile, [DD_NODE, WEB_SERVICE])?;
+    Ok(web_service)
 }
 
 /// Returns the path of each of `targets`, which are Cargo's option for its kind, and its name.
