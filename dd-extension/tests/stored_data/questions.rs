@@ -10,7 +10,7 @@ use dd_extension::documents::{DocumentError, Documents};
 use dd_extension::tower::Sessions;
 use dd_extension::types::{Causal, LwwMap, PnCounter, ReplicaId};
 use dd_extension::{Budgets, Key, Role, Store};
-use tower_sessions::SessionStore;
+use tower_sessions::{SessionStore, session_store};
 
 use crate::node::Node;
 use crate::{redis, values};
@@ -71,7 +71,7 @@ async fn spend(store: &Store, name: &str, units: u64) -> String {
 /// Returns the data of the web session `id`, as JSON.
 async fn session(store: &Store, id: &str) -> String {
     let record = Sessions::new(store).load(&id.parse().unwrap()).await;
-    let data = record.unwrap().map(|mut it| {
+    let data = unless_alone(record).flatten().map(|mut it| {
         it.data.remove("dd.request");
         BTreeMap::from_iter(it.data)
     });
@@ -80,8 +80,17 @@ async fn session(store: &Store, id: &str) -> String {
 
 async fn logout(store: &Store, id: &str) -> String {
     let id = id.parse().unwrap();
-    Sessions::new(store).delete(&id).await.unwrap();
+    unless_alone(Sessions::new(store).delete(&id).await);
     DONE.to_owned()
+}
+
+/// Returns `None` if a session call has found no majority, as on a node that runs without the others
+/// of its fixture. The node then does not have the session, or no longer.
+fn unless_alone<T>(result: session_store::Result<T>) -> Option<T> {
+    match result {
+        Err(error) if error.to_string().contains("no majority") => None,
+        result => Some(result.unwrap()),
+    }
 }
 
 /// Returns the latest term of the primary port.
