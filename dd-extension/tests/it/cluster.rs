@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dd_extension::types::{LwwRegister, MvRegister, OrSet, PnCounter};
-use dd_extension::{Key, RemoveError};
+use dd_extension::{Key, RemoveError, StoreConfig};
 use dd_testkit::MemoryNetwork;
 
-use crate::node::{Node, agree, id, is_up, mesh, soon, until};
+use crate::node::{Node, agree, cluster_over, id, is_up, mesh, soon, until};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 const CART: Key<OrSet<String>> = Key::new("cart");
@@ -15,7 +15,8 @@ const CART: Key<OrSet<String>> = Key::new("cart");
 #[tokio::test(start_paused = true)]
 async fn two_nodes_catch_up_with_each_other() {
     let network = MemoryNetwork::new();
-    let a = Node::in_memory(&network, "a", &["a", "b"]).await;
+    let a = cluster_over(Box::new(network.transport(id("a"))), "a", &["a", "b"]);
+    let a = Node::start(a.begun_here(), StoreConfig::default()).await;
     a.store.update(&CART, |cart| cart.insert("apple")).unwrap();
     a.store.update(&HITS, |hits| hits.add(3)).unwrap();
     let b = Node::in_memory(&network, "b", &["a", "b"]).await;
@@ -200,7 +201,7 @@ fn a_stop_does_not_wait_for_a_peer_that_was_killed_while_another_has_everything(
         (a, Node::in_memory(&network, "b", &all).await)
     });
     let c = killed.block_on(Node::in_memory(&network, "c", &all));
-    while !is_up(&a.store, "c") || !is_up(&a.store, "b") {
+    while !is_up(&a.store, "c") || !a.store.is_ready() || !b.store.is_ready() {
         running.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
         killed.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
     }

@@ -24,7 +24,7 @@ const HITS: Key<PnCounter> = Key::new("hits");
 async fn every_caller_of_stop_gets_the_result_of_the_same_shutdown() {
     let (script, transport) = scripted();
     script.never_close();
-    let cluster = cluster_over(transport, "a", &["a", "b"]);
+    let cluster = cluster_over(transport, "a", &["a", "b"]).begun_here();
     let node = Node::start(cluster, StoreConfig::default()).await;
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
     assert_eq!(node.dd.stop().now_or_never(), None);

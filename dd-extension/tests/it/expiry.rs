@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use dd_extension::types::{LwwRegister, OrSet, PnCounter};
-use dd_extension::{Key, Keys, StoreError, UpdateError};
+use dd_extension::{Key, Keys};
 use dd_testkit::MemoryNetwork;
 
 use crate::node::{Node, agree, mesh, soon, until, until_real};

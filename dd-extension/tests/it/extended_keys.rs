@@ -24,6 +24,8 @@ async fn with_latency(latency: Duration) -> (Nodes, Store, Store) {
     let cluster = TestCluster::realistic(StoreConfig::default()).latency(latency);
     let cluster = cluster.start().await;
     cluster.converged().await;
+    // Let all nodes get their votes.
+    sleep(5 * SECOND).await;
     let [a, c] = ["a", "c"].map(|node| cluster.store(node));
     (cluster, a, c)
 }

@@ -21,7 +21,7 @@ const CART: Key<OrSet<String>> = Key::new("cart");
 /// Starts a store with one key, connected to a peer `b` that has not sent anything yet.
 async fn connected() -> (Script, Node) {
     let (script, transport) = scripted();
-    let cluster = cluster_over(transport, "a", &["a", "b"]);
+    let cluster = cluster_over(transport, "a", &["a", "b"]).begun_here();
     let node = Node::start(cluster, StoreConfig::default()).await;
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
     script.connect();

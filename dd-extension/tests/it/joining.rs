@@ -64,10 +64,15 @@ async fn single_node_bootstraps_and_a_second_does_not_bootstrap_another_cluster(
     assert!(!late.is_finished(), "the node must not bootstrap a cluster");
     let a = config("a", first, &[first, other]).nodes(1);
     let a = soon(Cluster::join_or_bootstrap(a)).await.unwrap();
-    let a = Node::start(a, StoreConfig::local()).await;
     let b = late.await.unwrap().unwrap();
     assert_eq!(b.members().len(), 2);
-    assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(0));
+    // Each may use its store as soon as that has started.
+    let start = async |cluster| {
+        let node = Node::start(cluster, StoreConfig::local()).await;
+        node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+        node
+    };
+    tokio::join!(start(a), start(b));
 }
 
 #[tokio::test]

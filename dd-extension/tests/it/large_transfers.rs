@@ -7,7 +7,7 @@ use dd_extension::types::LwwRegister;
 use dd_extension::{Keys, MaxMemory, RestoreKeysError, StoreConfig, StoreError};
 use dd_testkit::MemoryNetwork;
 
-use crate::node::{Node, cluster_over, id, until};
+use crate::node::{Node, cluster_over, id, ready, until};
 
 const TEXTS: Keys<LwwRegister<String>> = Keys::with_prefix("text/");
 /// A memory limit whose ceiling on resident memory the test process never reaches.
@@ -106,6 +106,7 @@ mod near_the_ceiling {
         impatient.timing.away = Duration::from_secs(60);
         let a = Node::start(cluster("a"), impatient).await;
         let b = start_b(ROOMY).await;
+        ready([&a, &b]).await;
         fill(&a, 300, "old");
         set(&a, 1000, "deleted by b").unwrap();
         until(|| agree(&[&a, &b])).await;

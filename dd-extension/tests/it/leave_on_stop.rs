@@ -237,8 +237,9 @@ async fn a_stop_waits_for_a_loading_node_to_fill_its_gaps() {
     let b = start_in_background(b).await;
     sleep(SECOND / 2).await;
     add(&a.store, 1);
-    until(|| hits(&b) == 1).await;
-    let loaded = || b.all_keys_of(&VALUES).count();
+    let raw = b.by_bytes();
+    until(|| !raw.trees(HITS.as_str().as_bytes()).unwrap().is_empty()).await;
+    let loaded = || b.status().unwrap().replica.keys - 1;
     assert!(loaded() < 5000, "the write has overtaken the sync");
     assert_eq!(a.dd.stop().await, Ok(()));
     assert_eq!(loaded(), 5000);

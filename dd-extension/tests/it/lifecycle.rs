@@ -216,7 +216,7 @@ async fn stop_blocked_by_peers_times_out() {
     let (script, transport) = scripted();
     script.never_close();
     let node = Node::start(
-        cluster_over(transport, "a", &["a", "b"]),
+        cluster_over(transport, "a", &["a", "b"]).begun_here(),
         StoreConfig::default(),
     )
     .await;
@@ -230,7 +230,7 @@ async fn stop_blocked_by_peers_times_out() {
 #[tokio::test(start_paused = true)]
 async fn barriers_time_out_while_a_leaving_node_waits_for_its_peers() {
     let (script, transport) = scripted();
-    let cluster = cluster_over(transport, "a", &["a", "b"]);
+    let cluster = cluster_over(transport, "a", &["a", "b"]).begun_here();
     let node = Node::start(cluster, StoreConfig::default()).await;
     script.set_full(true);
     script.connect();
@@ -252,7 +252,7 @@ async fn stop_blocked_by_peers_succeeds_when_everything_is_on_disk() {
     let (script, transport) = scripted();
     script.never_close();
     let cluster = cluster_over(transport, "a", &["a", "b"]).data(folder.path());
-    let node = Node::start(cluster.unwrap(), StoreConfig::default()).await;
+    let node = Node::start(cluster.unwrap().begun_here(), StoreConfig::default()).await;
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
     assert_eq!(node.dd.stop().await, Ok(()));
     assert_eq!(dd_extension::verify(folder.path()).unwrap().keys, 1);

@@ -155,7 +155,13 @@ async fn static_peer_list_confirms_before_any_node_votes() {
     let network = MemoryNetwork::new();
     let a = Node::in_memory(&network, "a", &["a", "b", "c"]).await;
     let _b = Node::in_memory(&network, "b", &["a", "b", "c"]).await;
-    a.store.update(&HITS, |hits| hits.add(1)).unwrap();
+    // Only the raw API writes to a store that is not ready.
+    let write = |w: dd_extension::by_bytes::Writing<'_, '_>| {
+        w.transaction.edit::<PnCounter>(b"hits").add(1);
+        Ok::<_, dd_extension::UpdateError>(())
+    };
+    let raw = a.store.by_bytes();
+    raw.write(Default::default(), write, |_| {}).unwrap();
     soon(a.store.confirmed(MAJORITY)).await.unwrap();
     assert!(!votes(&a));
 }

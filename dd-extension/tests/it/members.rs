@@ -414,8 +414,7 @@ async fn restarted_store_counts_the_previous_members() {
     b.dd.stop().await.unwrap();
     // The other node is stopped, but still counts towards the majority.
     let again = Node::start(a, config).await;
-    again.store.update(&HITS, |hits| hits.add(1)).unwrap();
-    let error = again.store.confirmed(MAJORITY).await.unwrap_err();
+    let error = again.store.refreshed(MAJORITY).await.unwrap_err();
     assert!(
         matches!(
             &error,

@@ -7,7 +7,7 @@ use dd_extension::types::{LwwRegister, OrSet};
 use dd_extension::{Key, MaxMemory, StoreConfig, StoreError, UpdateError};
 use dd_testkit::MemoryNetwork;
 
-use crate::node::{Node, agree, cluster_over, id, until};
+use crate::node::{Node, agree, cluster_over, id, ready, until};
 
 const CART: Key<OrSet<String>> = Key::new("cart");
 const OTHER: Key<OrSet<String>> = Key::new("other");
@@ -21,10 +21,12 @@ async fn pair(in_use: fn() -> u64) -> [Node; 2] {
     let [a, b] = all.map(|name| cluster_over(Box::new(network.transport(id(name))), name, &all));
     let mut config = StoreConfig::default();
     config.max_memory = Some(MaxMemory::new(1000 * GIB).counted_by(in_use));
-    [
+    let nodes = [
         Node::start(a, config).await,
         Node::start(b, StoreConfig::default()).await,
-    ]
+    ];
+    ready(&nodes).await;
+    nodes
 }
 
 fn insert(node: &Node, key: &Key<OrSet<String>>) -> Result<(), StoreError> {

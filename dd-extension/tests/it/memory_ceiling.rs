@@ -11,7 +11,7 @@ use dd_testkit::MemoryNetwork;
 use tokio::task::yield_now;
 use tokio::time::{advance, sleep};
 
-use crate::node::{Node, agree, cluster_over, id, until};
+use crate::node::{Node, agree, cluster_over, id, ready, until};
 
 const MB: u64 = 1_000_000;
 const VALUE_BYTES: usize = 10_000;
@@ -192,7 +192,8 @@ async fn freed_memory_is_released_before_anything_is_rejected() {
 async fn a_node_that_starts_with_too_much_data_uses_its_fallback_limit() {
     with_resident(0, async {
         let network = MemoryNetwork::new();
-        let b = start(&network, "b", None).await;
+        let b = cluster_over(Box::new(network.transport(id("b"))), "b", &["a", "b"]);
+        let b = Node::start(b.begun_here(), StoreConfig::default()).await;
         (0..120).for_each(|n| write(&b, n).unwrap());
         let a = start(&network, "a", Some(MAX.with_fallback(2 * MB))).await;
         until(|| a.store.is_ready() && agree(&[&a, &b])).await;
@@ -262,6 +263,7 @@ async fn a_running_node_keeps_its_data_when_a_reconciliation_does_not_fit() {
         let network = MemoryNetwork::new();
         let a = start(&network, "a", Some(MaxMemory::new(MB).with_ceiling(2 * MB))).await;
         let b = start(&network, "b", Some(MAX)).await;
+        ready([&b]).await;
         (0..80).for_each(|n| write(&b, n).unwrap());
         until(|| a.store.is_ready() && agree(&[&a, &b])).await;
         let replica = a.store.status().unwrap().replica.replica;
@@ -300,6 +302,7 @@ async fn a_node_that_has_dropped_its_old_data_reports_no_disk_failure() {
             Node::start(cluster.data(folder.path()).unwrap(), config).await
         };
         let (a, b) = (start_a().await, start(&network, "b", Some(MAX)).await);
+        ready([&b]).await;
         (0..80).for_each(|n| write(&b, n).unwrap());
         until(|| a.store.is_ready() && agree(&[&a, &b])).await;
         a.dd.stop().await.unwrap();

@@ -55,12 +55,20 @@ pub(crate) async fn start_in_background(cluster: Cluster) -> Store {
     dd.get().unwrap()
 }
 
-/// Starts a fully connected set of nodes on `network`.
+/// Waits until all `nodes` are ready.
+pub(crate) async fn ready<'a>(nodes: impl IntoIterator<Item = &'a Node>) {
+    for node in nodes {
+        soon(node.store.ready()).await.unwrap();
+    }
+}
+
+/// Starts a fully connected set of nodes on `network`, and waits until they are ready.
 pub(crate) async fn mesh<const N: usize>(network: &MemoryNetwork, all: [&str; N]) -> [Node; N] {
     let mut nodes = Vec::new();
     for name in all {
         nodes.push(Node::in_memory(network, name, &all).await);
     }
+    ready(&nodes).await;
     nodes.try_into().ok().expect("a node for each name")
 }
 

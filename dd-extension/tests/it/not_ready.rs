@@ -11,7 +11,7 @@ use dd_extension::{
 };
 use dd_testkit::TestCluster;
 use futures::FutureExt;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::node::soon;
 
@@ -58,8 +58,11 @@ async fn with_grace_period() -> Nodes {
 
 /// Keeps `c` away with a write for longer than its grace period, so that it is reset next.
 async fn outlast_grace_period(cluster: &mut Nodes) {
+    let count = |cluster: &Nodes| cluster.store("c").update(&HITS, |it| it.add(1)).unwrap();
+    count(cluster);
+    cluster.converged().await;
     cluster.isolate("c");
-    cluster.store("c").update(&HITS, |it| it.add(1)).unwrap();
+    count(cluster);
     sleep(20 * SECOND).await;
     cluster.join("d").await;
     sleep(5 * GRACE_PERIOD).await;
@@ -120,7 +123,7 @@ async fn subscribers_get_nothing_before_the_load_ends() {
     let [mut each, mut batches] = [(); 2].map(|()| c.subscribe_all(&LINES).unwrap());
     let tasks = [
         tokio::spawn(async move { one.next().await.unwrap().after().len() == 1 }),
-        tokio::spawn(async move { each.next().await.unwrap().1.initial }),
+        tokio::spawn(async move { each.next().await.unwrap().1.is_initial() }),
         tokio::spawn(async move { batches.next_batch().await.unwrap().len() == LINE_COUNT }),
     ];
     let unbanned = tokio::spawn(async move { c.wait_for(&BANS, |bans| bans.is_empty()).await });
@@ -165,6 +168,9 @@ async fn a_node_with_a_complete_directory_serves_at_once() {
 mod slow {
     use super::*;
 
+    /// How long a reset may take after a partition has healed.
+    const MAX_WAIT: Duration = Duration::from_secs(100);
+
     #[tokio::test(start_paused = true)]
     async fn a_reset_hides_no_ban_from_reads_or_from_a_scan_in_progress() {
         let mut cluster = with_grace_period().await;
@@ -174,7 +180,9 @@ mod slow {
         let mut delivered = vec![lines.next().await.unwrap()];
         outlast_grace_period(&mut cluster).await;
         let mut refusals = 0;
+        let began = Instant::now();
         while refusals == 0 || !c.is_ready() {
+            assert!(began.elapsed() < MAX_WAIT, "{refusals} refusals");
             let answer = is_banned(&c);
             assert_eq!(cached.read(|it| *it), answer);
             if answer != Ok(true) {
@@ -182,13 +190,17 @@ mod slow {
                 assert!(lines.next().now_or_never().is_none());
                 refusals += 1;
             }
-            sleep(MS).await;
+            sleep(10 * MS).await;
         }
         while let Ok(change) = tokio::time::timeout(SECOND, lines.next()).await {
             delivered.extend(change);
         }
         assert_eq!(delivered.len(), LINE_COUNT);
-        assert!(delivered.iter().all(|(_, it)| it.initial && !it.is_gone()));
+        assert!(
+            delivered
+                .iter()
+                .all(|(_, it)| it.is_initial() && !it.is_gone())
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -202,14 +214,16 @@ mod slow {
             move || {
                 while !IS_DONE.load(Ordering::Relaxed) {
                     assert_ne!(is_banned(&c), Ok(false));
+                    std::thread::yield_now();
                 }
             }
         });
-        while c.status().unwrap().repairs.is_empty() || !c.is_ready() {
-            sleep(MS).await;
-            std::thread::yield_now();
+        let (began, before) = (Instant::now(), c.replica_id());
+        while (c.replica_id() == before || !c.is_ready()) && began.elapsed() < MAX_WAIT {
+            sleep(10 * MS).await;
         }
         IS_DONE.store(true, Ordering::Relaxed);
         reader.join().unwrap();
+        assert_eq!(c.status().unwrap().repairs.len(), 1);
     }
 }

@@ -252,7 +252,7 @@ async fn owned_prefixes_are_limited_and_internal_keys_cannot_be_owned() {
     assert!(
         refused
             .to_string()
-            .starts_with("too many key prefixes: 256")
+            .starts_with("too many prefixes for owned keys: 256")
     );
     let known: OwnedKeys<PnCounter> = Keys::owned("family-7/");
     assert_eq!(
@@ -315,6 +315,7 @@ async fn read_replicas_hide_the_same_owned_keys_as_their_source() {
     let [a, _b, c] = three(&network).await;
     enter(&a, "ann");
     let r = reader(&network, "r", "c").await;
+    soon(r.store.ready()).await.unwrap();
     until(|| keys(&r).len() == 1).await;
     let cut_off_source = || ["a", "b"].map(|other| network.cut(&id(other), &id("c")));
     cut_off_source();

@@ -123,6 +123,7 @@ async fn guards_and_streams_end_with_their_store() {
     // After the restart, the new connection gets the same user name and connection number as
     // `stale`. Dropping `stale` must not remove the new connection.
     cluster.restart("c").await;
+    cluster.store("c").ready().await.unwrap();
     let _cid = ONLINE.track(&cluster.store("c"), "lobby", "cid").unwrap();
     drop(stale);
     cluster.converged().await;

@@ -106,9 +106,9 @@ async fn certificate_from_another_authority_is_refused() {
     refused(&b.store, &format!("a at {}", address(&a)), "authority").await;
     refused(&a.store, "127.0.0.1", "authority").await;
     assert!(!is_up(&a.store, "b") && !is_up(&b.store, "a"));
-    assert_eq!(b.store.read(&HITS, |hits| hits.value()), Ok(0));
-    // Each node keeps working with its own replica.
-    assert_eq!(b.store.update(&HITS, |hits| hits.add(1)), Ok(()));
+    assert_eq!(b.store.status().unwrap().replica.keys, 0);
+    assert_eq!(b.store.readiness(), dd_extension::Readiness::Refused);
+    assert_eq!(a.store.update(&HITS, |hits| hits.add(1)), Ok(()));
 }
 
 #[tokio::test]
@@ -166,7 +166,7 @@ async fn refused_stranger_does_not_block_other_peers() {
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     until_real(|| agree(&[&a, &b])).await;
     assert!(!is_up(&a.store, "x") && is_up(&a.store, "b"));
-    assert_eq!(x.store.read(&HITS, |hits| hits.value()), Ok(0));
+    assert_eq!(x.store.status().unwrap().replica.keys, 0);
 }
 
 #[tokio::test]
@@ -265,7 +265,7 @@ async fn the_default_tls_provider_belongs_to_the_application() {
 
     let b = join(dev("b"), &[("a", &a)]).await;
     a.store.update(&HITS, |hits| hits.add(3)).unwrap();
-    until_real(|| b.store.read(&HITS, |hits| hits.value()).unwrap() == 3).await;
+    until_real(|| b.store.read(&HITS, |hits| hits.value()) == Ok(3)).await;
 }
 
 mod slow {

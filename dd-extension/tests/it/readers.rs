@@ -144,11 +144,7 @@ async fn read_replicas_run_over_quic_with_their_own_data_directory() {
     r.dd.stop().await.unwrap();
     drop(r);
     let r = read().await;
-    assert_eq!(
-        r.store.read(&HITS, |hits| hits.value()),
-        Ok(5),
-        "from its disk"
-    );
+    assert_eq!(r.store.status().unwrap().replica.keys, 1, "from its disk");
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     until_real(|| r.store.read(&HITS, |hits| hits.value()) == Ok(6)).await;
     let second = Cluster::read(config("s").seed(address(&r.cluster))).await;

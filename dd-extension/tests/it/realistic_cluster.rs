@@ -5,7 +5,7 @@ use std::time::Duration;
 use dd_extension::types::{LwwRegister, PnCounter};
 use dd_extension::{
     Budgets, Consistency, Durability, Key, MemberState, Role, StopError, StoreConfig, StoreError,
-    SwimTiming, UpdateError,
+    SwimTiming,
 };
 use dd_testkit::{TestCluster, TestClusterBuilder};
 use tokio::time::{Instant, sleep, timeout};

@@ -74,6 +74,8 @@ async fn a_program_reads_and_writes_without_calling_ready() {
     first.dd.stop().await.unwrap();
     let store = first.dd.start(&first.cluster, StoreConfig::default());
     let store = soon(store).await.unwrap();
+    // Only a new node waits in `start`.
+    soon(store.ready()).await.unwrap();
     store.update(&HITS, |it| it.add(1)).unwrap();
     until(|| store.read(&HITS, |it| it.value()) == Ok(4)).await;
 }
@@ -196,7 +198,7 @@ async fn a_loading_node_stops_at_once() {
         let (dd, signal, began) = (DistributedData::new(), Notify::new(), Instant::now());
         let service = async |_, store: Store, _| {
             sleep(8 * SECOND).await;
-            assert!((1..VALUE_COUNT).contains(&loaded(&store)));
+            assert!((1..VALUE_COUNT).contains(&store.status().unwrap().replica.keys));
             hub.set_cut_off("b@host", is_cut_off);
             signal.notify_one();
             pending::<Result<(), Error>>().await

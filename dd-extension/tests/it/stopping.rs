@@ -208,6 +208,26 @@ mod slow {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn three_nodes_have_a_majority_after_eight_have_stopped_together() {
+        const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+        let folder = tempfile::tempdir().unwrap();
+        let builder = TestCluster::realistic(StoreConfig::default());
+        let mut cluster = builder.data(&folder).start().await;
+        for name in &NAMES[3..] {
+            cluster.join(name).await;
+        }
+        cluster.converged().await;
+        for stopped in join_all(NAMES.map(|name| cluster.try_stop(name))).await {
+            stopped.unwrap();
+        }
+        cluster.restart_together(&NAMES[..3]).await;
+        let a = cluster.store("a");
+        a.update(&HITS, |it| it.add(1)).unwrap();
+        sleep(Duration::from_secs(15)).await;
+        assert_eq!(a.confirmed(Consistency::majority()).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_cluster_whose_nodes_all_leave_stops_cleanly() {
         assert_stops_cleanly(Setup::Group, 4, false).await;
     }

@@ -58,7 +58,8 @@ async fn a_restart_keeps_the_latest_writes_and_a_crash_loses_them() {
     cluster.isolate("b");
     cluster.restart("b").await;
     cluster.converged().await;
-    assert_eq!(hits(&cluster), [2, 0, 2]);
+    let read = |node| cluster.store(node).read(&HITS, |hits| hits.value());
+    assert_eq!(["a", "b"].map(read), [Ok(2), Err(StoreError::NotReady)]);
     cluster.heal();
     cluster.converged().await;
     assert_eq!(hits(&cluster), [2; 3]);

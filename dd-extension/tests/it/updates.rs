@@ -7,7 +7,7 @@ use dd_extension::types::{
 use dd_extension::{Key, StoreConfig, StoreError, UpdateError};
 use dd_testkit::MemoryNetwork;
 
-use crate::node::{Node, agree, cluster_over, id, state, until};
+use crate::node::{Node, agree, cluster_over, id, ready, state, until};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 const CART: Key<OrSet<String>> = Key::new("cart");
@@ -261,6 +261,7 @@ async fn values_replicate_between_nodes_with_different_limits() {
         Node::start(cluster_over(transport, name, &["a", "b"]), config).await
     };
     let (a, b) = (node("a", 1000, 20).await, node("b", 3000, 1000).await);
+    ready([&a, &b]).await;
     let motd = Key::<LwwRegister<Vec<u8>>>::new("motd");
     let write =
         |node: &Node, size: usize| node.store.update(&motd, |motd| motd.set(&vec![7; size]));

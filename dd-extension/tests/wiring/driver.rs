@@ -133,12 +133,13 @@ fn a_transfer_leaves_time_for_input_unless_memory_is_short() {
             machine.set_resident(percent * MB);
             let network = MemoryNetwork::new();
             let transport = Box::new(Tapped::new(network.transport(id("a")), machine.tap("a")));
-            let a = Node::start(cluster_over(transport, "a", &["a", "b"]), config).await;
+            let a = cluster_over(transport, "a", &["a", "b"]).begun_here();
+            let a = Node::start(a, config).await;
             (0..500).for_each(|n| write(&a.store, n, 10 * KB));
             sleep(SECOND).await;
             let b = Node::in_memory(&network, "b", &["a", "b"]).await;
-            let mut first = b.store.subscribe_all(&VALUES).unwrap();
-            soon(first.next()).await.unwrap();
+            let changes = b.store.by_bytes().changes(b"");
+            soon(changes.wait()).await;
             (0..100).for_each(|n| write(&a.store, n, 1));
             until(|| agree(&[&a, &b])).await;
             let burst = machine.tap("a").lock().longest_burst;

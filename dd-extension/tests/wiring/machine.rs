@@ -100,6 +100,12 @@ impl Machine {
         Node::start(cluster_over(self.transport(name), name, all), config).await
     }
 
+    /// Like [`start`](Self::start), for the node that creates the cluster, and may write at once.
+    pub(crate) async fn start_first(&self, name: &str, all: &[&str], config: StoreConfig) -> Node {
+        let cluster = cluster_over(self.transport(name), name, all);
+        Node::start(cluster.begun_here(), config).await
+    }
+
     /// Like [`start`](Self::start), with a data directory.
     pub(crate) async fn start_on_disk(
         &self,

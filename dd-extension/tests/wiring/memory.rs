@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use dd_extension::by_bytes::WriteOptions;
 use dd_extension::types::{LwwRegister, OrSet};
-use dd_extension::{Key, MaxMemory, Store, StoreConfig, UpdateError};
+use dd_extension::{Key, MaxMemory, Store, StoreConfig, StoreError, UpdateError};
 use dd_gossip::MAX_PUSH_EVENTS;
 use futures::FutureExt;
 use tokio::time::sleep;
 
 use crate::machine::{HOUR, MILLISECOND, Machine, SECOND, simulate, timed};
-use crate::node::{Node, agree, id, soon, until};
+use crate::node::{Node, agree, id, ready, soon, until};
 use crate::values::{KB, MB, VALUES, has, key, write};
 
 const PAIR: [&str; 2] = ["a", "b"];
@@ -218,7 +218,7 @@ fn records_that_a_value_never_expires_are_capped_by_the_limit() {
 #[test]
 fn a_transfer_that_makes_the_process_grow_is_abandoned() {
     simulate(async |machine| {
-        let a = machine.start("a", &PAIR, with_ceiling(2 * MB)).await;
+        let a = machine.start_first("a", &PAIR, with_ceiling(2 * MB)).await;
         (0..500).for_each(|n| write(&a.store, n, KB));
         machine.tap("b").lock().frame_time = 100 * MILLISECOND;
         let b = machine.start("b", &PAIR, StoreConfig::default()).await;
@@ -242,6 +242,7 @@ async fn restart_into_a_reconciliation(machine: &Machine) -> [Node; 2] {
     impatient.timing.away = SECOND;
     let a = machine.start_on_disk("a", &PAIR, with_ceiling(MB)).await;
     let b = machine.start("b", &PAIR, impatient).await;
+    ready([&a, &b]).await;
     (0..400).for_each(|n| write(&b.store, n, KB));
     until(|| agree(&[&a, &b])).await;
     a.dd.stop().await.unwrap();
@@ -267,8 +268,7 @@ fn a_node_that_has_dropped_its_data_is_not_ready_without_it() {
         machine.set_resident(0);
         // Subscribers must not see values that lack the dropped data.
         sleep(SECOND).await;
-        write(&a.store, 1, 1);
-        sleep(SECOND).await;
+        assert_eq!(a.store.delete(&key(1)), Err(StoreError::NotReady));
         assert!(changes.next().now_or_never().is_none());
 
         let _empty = machine.start("b", &PAIR, StoreConfig::default()).await;

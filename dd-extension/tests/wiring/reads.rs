@@ -3,6 +3,7 @@
 use dd_extension::by_bytes::WriteOptions;
 use dd_extension::types::{LwwRegister, Shape};
 use dd_extension::{Keys, MaxMemory, Store, StoreConfig, UpdateError};
+use futures::FutureExt;
 
 use crate::machine::{Machine, SECOND, simulate};
 use crate::node::Node;
@@ -81,7 +82,9 @@ fn values_expire_during_a_long_step() {
         let step = node.store.by_bytes().write(
             long,
             |_| {
-                assert_expires(machine, &node.store);
+                // The writer's own thread may not call the store.
+                let reads = dd_host::inherit(async { assert_expires(machine, &node.store) });
+                std::thread::scope(|threads| drop(threads.spawn(|| reads.now_or_never().unwrap())));
                 Ok::<_, UpdateError>(())
             },
             |_| {},

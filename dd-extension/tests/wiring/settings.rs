@@ -112,6 +112,7 @@ fn acknowledged_writes_wait_for_the_disk_and_for_no_interval() {
         config.durability = Durability::Acknowledged;
         let _b = machine.start_on_disk("b", &["a", "b"], config).await;
         let a = machine.start_on_disk("a", &["a", "b"], config).await;
+        a.store.ready().await.unwrap();
         for n in 0..3 {
             write(&a.store, n, 1);
             let (result, took) = timed(a.store.confirmed(Consistency::All)).await;

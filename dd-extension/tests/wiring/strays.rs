@@ -92,6 +92,7 @@ fn a_listed_node_that_ran_alone_is_not_ready_until_the_others_are_emptied() {
                 false => machine.start("c", &ALL, impatient()).await,
             };
             for node in [&a, &c] {
+                node.store.ready().await.unwrap();
                 node.store.update(&HITS, |hits| hits.add(1)).unwrap();
             }
             sleep(MINUTE / 2).await;

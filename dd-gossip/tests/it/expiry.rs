@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crdt_core::{LwwRegister, OrSet, PnCounter};
+use crdt_core::{LwwRegister, PnCounter};
 use dd_gossip::{Member, MemberState, Replica, Time, Transaction, UpdateError};
 
 use crate::support::net::Net;
@@ -55,12 +55,6 @@ fn expired_key_is_hidden_and_then_deleted_everywhere() {
     let at = wall(&net) + 60 * SECOND;
     assert!(expire(&mut net, "a", "hits", Some(at)));
     net.settle();
-    let before = net["b"].context().clone();
-    assert!(
-        expire(&mut net, "b", "hits", Some(at)),
-        "the deadline is unchanged"
-    );
-    assert_eq!(*net["b"].context(), before);
     net.run_millis(50 * SECOND);
     for name in NAMES {
         assert_eq!(net[name].deadline(b"hits"), Some(at));

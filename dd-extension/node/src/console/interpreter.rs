@@ -9,7 +9,7 @@ use dd_lines::command::{USAGE, repeated};
 use dd_lines::words::as_word;
 use dd_lines::{Command, parse};
 use dd_store::types::{Crdt, PnCounter, Shape};
-use dd_store::{Consistency, Key, Keys, Store, StoreError, UpdateError};
+use dd_store::{Consistency, Key, Keys, Store, StoreError};
 use tokio::task::JoinHandle;
 
 use super::status::{members, status};
@@ -61,11 +61,8 @@ fn type_conflict_warning(key: &str, others: &[&Shape], new: &Shape) -> String {
     format!("{key} now holds a {new} in addition to {others}; `delete {key}` deletes all of them")
 }
 
-fn is_read_only(error: &Failure) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(StoreError::Update(UpdateError::ReadOnly))
-    )
+fn is_not_ready(error: &Failure) -> bool {
+    matches!(error.downcast_ref(), Some(StoreError::NotReady))
 }
 
 impl Interpreter {
@@ -187,18 +184,17 @@ impl Interpreter {
                 format!("{} commands", USAGE.len())
             }
             command => {
-                return self.run_once_writable(command).await;
+                return self.run_once_loaded(command).await;
             }
         }))
     }
 
-    /// Runs `command`. If a new node refuses it as a write, runs it again once the node has loaded
-    /// the data and become a member.
-    async fn run_once_writable(&mut self, command: Command) -> Result<Response, Failure> {
+    /// Runs `command`. If the store refuses it during a load, runs it again once the node is ready.
+    async fn run_once_loaded(&mut self, command: Command) -> Result<Response, Failure> {
         let node = Arc::clone(&self.running);
-        if !node.store.is_ready() && !node.cluster.is_reader() {
+        if !node.store.is_ready() {
             match node.with_store(|_| self.run_at_once(command.clone())).await {
-                Err(error) if is_read_only(&error) => node.store.ready().await?,
+                Err(error) if is_not_ready(&error) => node.store.ready().await?,
                 result => return result,
             }
         }

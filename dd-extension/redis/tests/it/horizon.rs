@@ -104,7 +104,9 @@ async fn deferred_script_publishes_once() {
     let [a, _b, _c] = lan().await;
     let mut subscriber = a.connect();
     subscriber.ask("SUBSCRIBE news").await;
-    write(&a, "SET k 5 PX 10").await;
+    a.set_latency(1400 * MS);
+    write(&a, "SET k 5 PX 1100").await;
+    sleep(1100 * MS).await;
     let script = "EVAL \"redis.call('PUBLISH', 'news', 'hi') return redis.call('INCR', 'k')\" 0";
     assert!(timed(&a, script, ":1").await >= 10 * MS);
     assert_eq!(subscriber.messages().await, ["hi"]);
@@ -113,12 +115,12 @@ async fn deferred_script_publishes_once() {
 #[tokio::test(start_paused = true)]
 async fn blocked_move_on_a_lagging_node_keeps_an_extended_key() {
     let [a, _b, c] = lan().await;
-    write(&a, "RPUSH k old\nEXPIRE k 1").await;
+    write(&a, "RPUSH k old\nPEXPIRE k 1300").await;
     let mut blocked = c.connect();
     blocked.send("BLMOVE jobs k LEFT RIGHT 0").await;
     c.set_latency(1500 * MS);
     write(&a, "PERSIST k").await;
-    sleep(SECOND).await;
+    sleep(1200 * MS).await;
     write(&c, "RPUSH jobs new").await;
     assert_eq!(blocked.last_reply(1).await, "new");
     sleep(3 * SECOND).await;
@@ -175,7 +177,7 @@ async fn cut_off_node_does_not_clear_an_expired_collection() {
 #[tokio::test(start_paused = true)]
 async fn very_slow_link_makes_writes_wait_once() {
     let [_a, _b, c] = lan().await;
-    c.set_latency(3 * SECOND);
+    c.set_latency(4 * SECOND);
     let mut waited = Duration::ZERO;
     for _ in 0..20 {
         write(&c, "SET k 5 PX 1100").await;
@@ -204,8 +206,9 @@ async fn overwrites_do_not_wait_for_other_nodes() {
 #[tokio::test(start_paused = true)]
 async fn waiting_command_of_a_client_that_left_during_a_pause_is_dropped() {
     let [a, b, c] = lan().await;
+    write(&a, "SET k 5 EX 2").await;
     c.cut(&[&a, &b]);
-    write(&c, "SET k 5 PX 10").await;
+    sleep(2 * SECOND).await;
     let (mut client, start) = (c.connect(), Instant::now());
     client.send("PING\nINCR k").await;
     assert_eq!(client.last_reply(1).await, "+PONG");
@@ -325,7 +328,7 @@ mod slow {
         nodes.iter().for_each(|node| node.set_latency(100 * MS));
         let node = &nodes[0];
         let idle_before = frames_per_minute(node).await;
-        let (mut client, mut waits) = (node.connect(), Vec::new());
+        let (mut client, mut waits) = (node.connect(), Vec::<Duration>::new());
         for _ in 0..REQUESTS {
             let start = Instant::now();
             client.ask("INCR k\nEXPIRE k 2 NX").await;
@@ -336,7 +339,7 @@ mod slow {
         let idle_after = frames_per_minute(node).await;
         println!("{} of {REQUESTS} requests waited: {waits:?}", waits.len());
         println!("frames per idle minute: {idle_before} before, {idle_after} after");
-        assert_eq!(waits, []);
+        assert!(waits.is_empty());
         // Anti-entropy picks its peers at random.
         assert!(idle_after <= idle_before + 10);
         let barriers = node.store.status().unwrap().barriers;

@@ -9,9 +9,9 @@ impl Store {
     /// Waits for the initial catch-up, after which this node has all the data of the first peer
     /// that responded.
     ///
-    /// Until then, reads and writes fail with [`StoreError::NotReady`], unless the node has resumed
-    /// from a complete data directory. There is no built-in timeout, so wrap the call in your own.
-    /// Cancel-safe.
+    /// Until then, reads and writes fail with [`StoreError::NotReady`], unless the node has created
+    /// the cluster alone, or has resumed from a complete data directory. There is no built-in timeout,
+    /// so wrap the call in your own. Cancel-safe.
     ///
     /// When this returns depends on the other members that the node knew when the store started:
     ///

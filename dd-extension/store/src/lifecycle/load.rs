@@ -56,3 +56,15 @@ pub(super) async fn wait_until_loaded(
     }
     Ok(())
 }
+
+/// Waits until `store` has the data of the nodes with which it has just bootstrapped a cluster, for at
+/// most the join timeout. That is no error, because the caller may start their stores next.
+pub(super) async fn wait_for_other_founders(store: &Store, cluster: &ClusterNode) {
+    if store.inner.is_loading()
+        && timeout(cluster.join_timeout(), store.ready())
+            .await
+            .is_err()
+    {
+        log!(info, node = %store.node(), "the other nodes of the new cluster have not started their stores yet");
+    }
+}

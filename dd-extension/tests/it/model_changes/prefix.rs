@@ -120,6 +120,7 @@ pub(super) fn rows() -> Vec<Row> {
 /// Returns a cluster with three old scores, in which `c` has missed a change and a delete.
 async fn lagging_cluster() -> TestCluster<StoreConfig> {
     let mut cluster = TestCluster::realistic(StoreConfig::default()).start().await;
+    cluster.converged().await;
     let a = cluster.store("a");
     (0..3).for_each(|id| set_score(&a, id, 1, false).unwrap());
     sleep(Duration::from_secs(5)).await;

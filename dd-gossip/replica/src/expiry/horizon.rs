@@ -17,12 +17,11 @@ use crdt_core::{Timestamp, holds};
 use dd_gossip_keyspace::expiry_record::expiry_timestamp;
 use dd_gossip_types::Time;
 
-use crate::Replica;
 use crate::core::Core;
 use crate::expiry::Expiry;
 use crate::expiry::context::ExpiryContext;
 use crate::expiry::unshared_keys::UnsharedKeys;
-use crate::quorum::Refresh;
+use crate::quorum::{Quorum, Refresh};
 
 /// How far beyond the horizon a deadline is believed. An extension in that time can be lost.
 const SLACK: Duration = Duration::from_secs(1);
@@ -37,7 +36,8 @@ const MAX_READS: usize = 8;
 /// When a read is given up. It can get stuck on reported events that were lost in a crash.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time at which a read from a majority began. See [`Replica::renew_horizon`].
+/// The time at which a read from a majority began. See
+/// [`Replica::renew_horizon`](crate::Replica::renew_horizon).
 ///
 /// It has both clocks, because the wall clock can be set back, and the monotonic clock stops while
 /// the machine is suspended.
@@ -145,69 +145,64 @@ impl Expiry {
             false => deadline,
         })
     }
-}
 
-/// # The expiry horizon
-impl Replica {
-    /// Reads from a majority while keys are about to expire. Returns when to call this again. Also
-    /// call it after inputs and writes.
-    ///
-    /// An edit of an expired key clears its old contents on all nodes, although one of them may have
-    /// extended the key meanwhile. From the first call on, [`update`](Self::update) therefore fails
-    /// with [`ExpiryUnconfirmed`](crate::UpdateError::ExpiryUnconfirmed) unless such a read has begun
-    /// at most a second before the deadline. A transaction has to
-    /// [ask for that](crate::Transaction::protect_extended_keys).
-    pub fn renew_horizon(&mut self, now: Time) -> Option<Time> {
-        let mut reads = self.expiry.horizon.take().unwrap_or_default();
-        self.expiry.update_unshared_keys(&self.core);
-        self.finish_reads(&mut reads, now);
-        if self.next_read(&reads, now).is_some_and(|at| at <= now)
-            && let Some(wall) = self.expiry.clock().wall(now)
+    /// Implements [`Replica::renew_horizon`](crate::Replica::renew_horizon).
+    pub(crate) fn renew_horizon(
+        &mut self,
+        core: &mut Core,
+        quorum: &mut Quorum,
+        now: Time,
+    ) -> Option<Time> {
+        let mut reads = self.horizon.take().unwrap_or_default();
+        self.update_unshared_keys(core);
+        self.finish_reads(core, quorum, &mut reads, now);
+        if self
+            .next_read(core, &reads, now)
+            .is_some_and(|at| at <= now)
+            && let Some(wall) = self.cluster_clock.wall(now)
         {
-            let read = self.quorum.query_all(&mut self.core);
+            let read = quorum.query_all(core);
             reads.pending.push_back((read, Horizon { at: now, wall }));
-            self.finish_reads(&mut reads, now);
+            self.finish_reads(core, quorum, &mut reads, now);
         }
         let check = reads.pending.front().map(|_| now + CHECK_INTERVAL);
-        let due = self.next_read(&reads, now).into_iter().chain(check).min();
-        self.expiry.horizon = Some(reads);
+        let due = self
+            .next_read(core, &reads, now)
+            .into_iter()
+            .chain(check)
+            .min();
+        self.horizon = Some(reads);
         due
     }
 
-    /// Returns the latest read that [`renew_horizon`](Self::renew_horizon) has completed.
-    pub fn horizon(&self) -> Option<Horizon> {
-        self.expiry.horizon.as_ref()?.completed
+    pub(crate) fn horizon(&self) -> Option<Horizon> {
+        self.horizon.as_ref()?.completed
     }
 
-    /// Returns true if keys have expired or are about to, and the horizon is too old for them.
-    pub fn lacks_horizon(&self, now: Time) -> bool {
+    /// Implements [`Replica::lacks_horizon`](crate::Replica::lacks_horizon).
+    pub(crate) fn lacks_horizon(&self, now: Time) -> bool {
         let horizon = self.horizon();
-        let due = self.expiry.read_due_after(horizon, now);
+        let due = self.read_due_after(horizon, now);
         due.is_some_and(|at| at <= now) && horizon.is_none_or(|it| it.age(now) >= LEAD)
     }
 
-    /// Returns whether enough members have answered `refresh` to believe the deadlines that had
-    /// passed when it began.
-    pub fn has_heard_majority(&self, now: Time, refresh: Refresh) -> bool {
-        let knows_time = self.expiry.clock().knows_time(now, &self.core.peers);
-        self.quorum
-            .has_heard_majority(&self.core, now, refresh, knows_time)
-    }
-
-    fn next_read(&self, reads: &HorizonReads, now: Time) -> Option<Time> {
-        if !self.expiry.has_deadlines() || !self.is_loaded() || reads.pending.len() == MAX_READS {
+    fn next_read(&self, core: &Core, reads: &HorizonReads, now: Time) -> Option<Time> {
+        if !self.has_deadlines() || !core.is_loaded() || reads.pending.len() == MAX_READS {
             return None;
         }
         let latest = reads.latest();
         let covered = latest.filter(|_| holds!("unused-horizon-is-not-renewed"));
-        let due = self.expiry.read_due_after(covered, now)?;
+        let due = self.read_due_after(covered, now)?;
         Some(latest.map_or(due, |it| due.max(it.at + reads.interval())))
     }
 
     /// Ends the reads that have completed or timed out, and those that a later one has overtaken.
-    fn finish_reads(&mut self, reads: &mut HorizonReads, now: Time) {
+    fn finish_reads(&self, core: &Core, quorum: &mut Quorum, reads: &mut HorizonReads, now: Time) {
         let pending = &mut reads.pending;
-        let is_complete = |(read, _): &(Refresh, Horizon)| self.has_heard_majority(now, *read);
+        let is_complete = |(read, _): &(Refresh, Horizon)| {
+            let knows_time = self.cluster_clock.knows_time(now, &core.peers);
+            quorum.has_heard_majority(core, now, *read, knows_time)
+        };
         let mut ended = pending.partition_point(|(_, it)| it.age(now) >= READ_TIMEOUT);
         if let Some(index) = pending.iter().rposition(is_complete) {
             let (_, horizon) = pending[index];
@@ -215,7 +210,7 @@ impl Replica {
             ended = ended.max(index + 1);
         }
         for (read, _) in pending.drain(..ended) {
-            self.quorum.end_refresh(read);
+            quorum.end_refresh(read);
         }
     }
 }
