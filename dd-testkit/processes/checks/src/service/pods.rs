@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use dd_processes::cluster::{Network, PollTimeout};
+use dd_processes::cluster::{Network, PollTimeout, clipped};
 use dd_testkit::process::{Process, node_command, signal};
 use tempfile::TempDir;
 
@@ -21,9 +21,7 @@ use super::seed_name::{self, SeedName};
 
 const SECRET: &str = "66ec7d045bd2eb6a2d97a951931b21083947da331ed1e617a704b3bbb9703908";
 /// [`Pods::fill`] writes 8 MB, which take over three minutes at [`SLOW_LINK`].
-const FILL_BATCHES: usize = 16;
-/// Keys per batch. A busy machine could not confirm all at once in time.
-const FILL_KEYS: usize = 50;
+const FILL_KEYS: usize = 800;
 const FILL_VALUE_SIZE: usize = 10_000;
 /// Bytes per second that reach a pod which is kept loading.
 const SLOW_LINK: u32 = 40_000;
@@ -187,25 +185,40 @@ impl Pods {
     /// Gives the cluster enough data to keep a pod with a slow link loading, through a `dd-node`.
     pub(super) fn fill(&self) -> Result<()> {
         let value = "x".repeat(FILL_VALUE_SIZE);
-        let batch = |at| format!("repeat {FILL_KEYS} set fill-{at}-{{i}} {value}\nconfirm");
-        self.run_on_server(&Vec::from_iter((0..FILL_BATCHES).map(batch)).join("\n"))
+        self.run_on_server(|server| {
+            ask(
+                server,
+                &format!("repeat {FILL_KEYS} set fill-{{i}} {value}"),
+            )?;
+            // On a busy machine, the transfer takes longer than one call waits.
+            let timeout = PollTimeout::begin();
+            while let Err(error) = ask(server, "confirm") {
+                timeout.wait(format_args!("{error}"))?;
+            }
+            Ok(())
+        })
     }
 
     /// Checks that majority calls succeed. The program makes none, so a `dd-node` joins to make
     /// them.
     pub(super) fn ensure_majority(&self) -> Result<()> {
-        self.run_on_server("add checks 1\nconfirm\nrefresh")
+        let commands = ["add checks 1", "confirm", "refresh"];
+        self.run_on_server(|server| commands.iter().try_for_each(|line| ask(server, line)))
     }
 
-    /// Types `commands` into a `dd-node` that joins for them and leaves again. All must succeed.
-    fn run_on_server(&self, commands: &str) -> Result<()> {
+    /// Runs `work` on a `dd-node` that joins for it, and leaves again.
+    fn run_on_server(&self, work: impl FnOnce(&mut Process) -> Result<()>) -> Result<()> {
         let mut server = self.start_server("shop-admin", &manifest::admin_pod()?)?;
-        server.say(&format!("ready\n{commands}\nquit"))?;
-        let status = server.end()?;
-        let replies = Vec::from_iter(server.lines.iter());
-        let is_ok = status.success() && !replies.iter().any(|it| it.starts_with("error"));
-        ensure!(is_ok, "{replies:?}\n{}", self.log(self.spare_host())?);
-        Ok(())
+        let session = || {
+            server.say("ready")?;
+            // Its addresses come first.
+            while server.line()? != "ok ready" {}
+            work(&mut server)?;
+            ask(&mut server, "quit")?;
+            ensure!(server.end()?.success(), "dd-node did not exit cleanly");
+            Ok(())
+        };
+        session().context(self.log(self.spare_host())?)
     }
 
     /// Starts a pod with a slow link on each of `hosts`, and waits until they are loading the data
@@ -319,6 +332,14 @@ impl Pods {
         self.hits.unanswered += hits.unanswered;
         Ok(())
     }
+}
+
+/// Types `command` into a `dd-node`, and fails unless it succeeds.
+fn ask(server: &mut Process, command: &str) -> Result<()> {
+    server.say(command)?;
+    let reply = server.line()?;
+    ensure!(reply.starts_with("ok"), "{}: {reply}", clipped(command));
+    Ok(())
 }
 
 /// Sends the signal `name` to the program of a pod, which is the only child of `unshare`.
