@@ -66,7 +66,10 @@ fn remove_members(pods: &Pods) -> Result<()> {
         .env("DD_NODE_CONTROL", pods.control_socket())
         .output()?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && errors.is_empty(), "{errors}");
+    // The pods may be first to remove the last members.
+    let was_removed = |line: &str| line.ends_with("is no longer a member (state: removed)");
+    let is_ok = output.status.success() && errors.lines().all(was_removed);
+    ensure!(is_ok, "{errors}");
     signal_program(&admin, "TERM")?;
     ensure!(admin.end()?.success(), "{}", pods.log(host)?);
     ensure!(!pods.volume(ADMIN).exists(), "the admin pod has kept data");

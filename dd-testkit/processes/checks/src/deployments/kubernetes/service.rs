@@ -24,7 +24,7 @@ write() {
 }
 has_members() {
     [ $(kubectl get pod -l app=shop -o name | wc -l) = $1 ] && [ $(addresses | wc -w) = $1 ] || return
-    kubectl wait --for condition=Ready pod -l app=shop --timeout 1s || return
+    [ $(kubectl get pod -l app=shop --no-headers | grep -c ' 1/1 ') = $1 ] || return
     for address in $(addresses); do
         curl -sf $address:7480/metrics > ~/metrics && grep -Fx "dd_members{state=\"up\"} $1" ~/metrics || return
         if grep '^dd_problems.* [1-9]' ~/metrics | grep -Ev "\"(behind|${2:-none})\""; then return 1; fi
