@@ -2,7 +2,7 @@
 //! Unix.
 //!
 //! `cargo xtask service` checks this program on real processes, and
-//! `cargo xtask deployments service` on Kubernetes.
+//! `cargo xtask deployments service stateful-set` on Kubernetes.
 
 use axum::{Router, extract::State, http::StatusCode, routing::get};
 use dd_extension::status_page::StatusPage;

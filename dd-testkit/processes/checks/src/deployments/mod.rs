@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use dd_processes::cargo::{Profile, build};
 
+use kubernetes::service;
 use sandbox::Sandbox;
 
 /// Test the Compose file, the Debian package, the Helm chart, the alerts and the manifests of the
@@ -20,7 +21,7 @@ use sandbox::Sandbox;
 #[derive(Debug, Args)]
 pub(crate) struct Deployments {
     /// The platforms to test
-    #[arg(default_values = ["compose", "systemd", "kubernetes", "service"])]
+    #[arg(default_values = ["compose", "systemd", "kubernetes", "service", "stateful-set"])]
     platforms: Vec<Platform>,
     /// Test this `dd-node` instead of building one
     #[arg(long, value_name = "PATH")]
@@ -38,8 +39,10 @@ enum Platform {
     Compose,
     Systemd,
     Kubernetes,
-    /// The `service` example on Kubernetes
+    /// The `service` example on Kubernetes, as a Deployment
     Service,
+    /// The same as a StatefulSet
+    StatefulSet,
 }
 
 impl Deployments {
@@ -57,7 +60,8 @@ impl Deployments {
                 Platform::Compose => docker::test_compose(&sandbox),
                 Platform::Systemd => systemd::test(&sandbox, &node),
                 Platform::Kubernetes => kubernetes::test(&sandbox),
-                Platform::Service => kubernetes::service::test(&sandbox, &self.service()?),
+                Platform::Service => service::test_deployment(&sandbox, &self.service()?),
+                Platform::StatefulSet => service::test_stateful_set(&sandbox, &self.service()?),
             }
             .with_context(|| format!("the logs are in {}", sandbox.steps_dir().display()))?;
         }

@@ -57,7 +57,7 @@ eventually 'all_report "dd_problems{kind=\"cut_off\",severity=\"critical\"} 1"'"
 /// Creates the Deployment with an image that does not exist, and then corrects it. The broken pods
 /// stay, and keep the good one from starting a cluster.
 const MISSPELL: &str = r#"sed 's/image: shop/image: shpo/; s/IfNotPresent/Never/' deployment.yaml > misspelt.yaml
-kubectl apply -f services.yaml -f misspelt.yaml; eventually '[ $(addresses | wc -w) = 3 ]'
+kubectl apply -f misspelt.yaml; eventually '[ $(addresses | wc -w) = 3 ]'
 kubectl apply -f deployment.yaml; eventually '[ $(addresses | wc -w) = 4 ]'
 eventually 'kubectl logs -l app=shop --ignore-errors --tail 20 | grep "scale it to 0"'
 fails kubectl rollout status deployment/shop --timeout 1s"#;
@@ -67,9 +67,12 @@ const FIX_SIZE: &str = r#"kubectl delete hpa shop
 sed '/^---/,$d; s/^spec:/spec:\n  replicas: 5/' deployment.yaml | kubectl apply -f -; settled 5
 sed '/^---/,$d' deployment.yaml > without-replicas.yaml"#;
 
-pub(in crate::deployments) fn test(sandbox: &Sandbox, program: &Path) -> Result<()> {
-    let step = |name, script: &str| sandbox.step(name, &format!("{HELPERS}{script}"));
-    let printed = |text| documented("embedding.md", text);
+fn printed(text: &str) -> Result<String> {
+    documented("embedding.md", text)
+}
+
+/// Starts Kubernetes with the images, the secret and the Services.
+fn start(sandbox: &Sandbox, program: &Path) -> Result<()> {
     fs::copy(program, sandbox.steps_dir().join("shop"))?;
     for (file, text) in [
         ("services.yaml", "clusterIP: None"),
@@ -82,17 +85,24 @@ pub(in crate::deployments) fn test(sandbox: &Sandbox, program: &Path) -> Result<
     let start = format!(
         "{}{IMAGE}(cd src; {})
         docker tag $(docker images dd-node --format '{{{{.ID}}}}') dd-node
-        images=shop{}",
+        images=shop{}
+        {}
+        kubectl apply -f services.yaml",
         docker::START,
         documented("deploying.md", "docker build")?,
         cluster::START,
+        printed("create secret")?,
     );
-    sandbox.step("start Kubernetes", &start)?;
+    sandbox.step("start Kubernetes", &start)
+}
+
+pub(in crate::deployments) fn test_deployment(sandbox: &Sandbox, program: &Path) -> Result<()> {
+    let step = |name, script: &str| sandbox.step(name, &format!("{HELPERS}{script}"));
+    start(sandbox, program)?;
     let remove = printed("dd-node remove")?;
 
     let script = format!(
-        "{}\n{MISSPELL}\n{}\nsettled 3",
-        printed("create secret")?,
+        "{MISSPELL}\n{}\nsettled 3",
         printed("deployment/shop --replicas 0")?,
     );
     step("apply a broken Deployment, and repair it", &script)?;
@@ -116,12 +126,15 @@ pub(in crate::deployments) fn test(sandbox: &Sandbox, program: &Path) -> Result<
     step(
         "remove five lost pods of eight",
         &format!("{LOSE_FIVE}\nwrite\n{remove}\nsettled 3 removed_member_awaited; intact"),
-    )?;
+    )
+}
 
+pub(in crate::deployments) fn test_stateful_set(sandbox: &Sandbox, program: &Path) -> Result<()> {
+    let step = |name, script: &str| sandbox.step(name, &format!("{HELPERS}{script}"));
+    start(sandbox, program)?;
     step(
         "apply the StatefulSet",
-        "kubectl delete -f deployment.yaml; eventually '[ -z \"$(kubectl get pod -o name)\" ]'
-        rm ~/replies; kubectl apply -f stateful-set.yaml; settled 3",
+        "kubectl apply -f stateful-set.yaml; settled 3",
     )?;
     let cycle = "write; bounds 8; settled 8; bounds 3; settled 3; intact";
     step("scale it from 3 to 8 to 3 under requests", cycle)?;
