@@ -157,8 +157,8 @@ fn large_values_slow_a_writer_whose_peer_lacks_few_events() {
 /// The source of the read replica has a part of a sync, which stalls on a slow link.
 #[test]
 fn a_read_replica_may_wait_for_a_stalled_sync_of_its_source() {
-    let report = dd_fault_test::run(6_900_036).unwrap_or_else(|report| panic!("{report}"));
-    let log = report.log.concat();
-    let is_unchanged = log.contains("workload read replica") && log.contains("SlowLinks");
+    let outcome = dd_fault_test::run_pair(6_900_036, ["primary history", "read replica"]);
+    let report = outcome.unwrap_or_else(|report| panic!("{report}"));
+    let is_unchanged = report.log.concat().contains("SlowLinks");
     assert!(is_unchanged, "the seed has changed: {report}");
 }
