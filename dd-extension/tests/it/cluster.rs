@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dd_extension::types::{LwwRegister, MvRegister, OrSet, PnCounter};
-use dd_extension::{Key, RemoveError, StoreConfig};
+use dd_extension::{Key, RemoveError, StoreConfig, StoreError};
 use dd_testkit::MemoryNetwork;
 
 use crate::node::{Node, agree, cluster_over, id, is_up, mesh, soon, until};
@@ -254,8 +254,7 @@ mod slow {
         let day = std::time::Duration::from_secs(24 * 60 * 60);
         let waited = tokio::time::timeout(day, a.store.ready()).await;
         assert!(waited.is_err(), "there was nobody to catch up with");
-        // The store is usable before it is ready.
-        a.store.update(&HITS, |hits| hits.add(1)).unwrap();
+        assert_eq!(a.store.get(&HITS).err(), Some(StoreError::NotReady));
         let _b = Node::in_memory(&network, "b", &["a", "b"]).await;
         soon(a.store.ready()).await.unwrap();
         // A node without peers is ready immediately.

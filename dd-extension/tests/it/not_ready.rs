@@ -48,8 +48,10 @@ async fn with_empty_node() -> Nodes {
 }
 
 async fn with_grace_period() -> Nodes {
-    let mut timing = SwimTiming::default();
-    timing.remove_after = GRACE_PERIOD;
+    let timing = SwimTiming {
+        remove_after: GRACE_PERIOD,
+        ..SwimTiming::default()
+    };
     let cluster = TestCluster::realistic(StoreConfig::default()).membership(timing);
     let cluster = cluster.latency(10 * MS).start().await;
     fill(&cluster).await;

@@ -217,7 +217,7 @@ mod slow {
         // The key, its TTL before the partition, the TTL that c sets, the TTL that a sets later, and
         // the TTL and the items after the merge.
         let cases = [
-            ("persisted", DAY, PASSED, Some(None), None, "a old"),
+            ("persisted", DAY, PASSED, Some(None), None, "a c old"),
             ("persisted, live", WEEK, DAY, Some(None), None, "a c old"),
             ("written", None, PASSED, None, None, "a old"),
             ("written, expiring", DAY, PASSED, None, DAY, "a old"),

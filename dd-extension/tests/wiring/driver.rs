@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::machine::{MILLISECOND, Machine, SECOND, simulate, timed};
 use crate::node::{Node, agree, cluster_id, cluster_over, id, soon, until};
 use crate::tap::Tapped;
-use crate::values::{KB, MB, VALUES, has, write};
+use crate::values::{KB, MB, has, write};
 
 const SEATS: Budgets = Budgets::stock("seats/");
 

@@ -30,7 +30,8 @@ async fn member(cluster: &Script, node: usize) -> Member {
 async fn fill_cart(cluster: &Script) {
     let ttl = Duration::from_secs(15);
     let write = async |store: &Store| store.update_with_ttl(&CART, ttl, |items| items.add(1));
-    cluster.with_store(0, write).await.unwrap();
+    let written = cluster.with_store(0, write).await;
+    written.expect("the store accepts writes");
 }
 
 /// Returns whether node 2 may return, and what node 0 still stores of the expired cart. Node 2 may

@@ -19,7 +19,7 @@ const SPREAD_TIME: Duration = Duration::from_secs(1);
 /// for as long.
 const IDLE_TIME: Duration = Duration::from_secs(120);
 /// Time for which a busy fleet warms up, and is then measured.
-const BUSY_TIME: Duration = Duration::from_secs(10);
+const BUSY_TIME: Duration = Duration::from_secs(3);
 
 /// The keys in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
