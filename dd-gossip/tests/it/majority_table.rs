@@ -37,8 +37,8 @@ two of four                     -     -     -     -     yes   yes   -     -     
 three of five                   yes   yes   yes   yes   yes   yes   yes   yes   -
 two of three, b without a vote  yes   -     -     -     yes   -     yes   yes   -
 two of three, a without a vote  yes   -     -     -     yes   -     yes   yes   -
-one of three, two new nodes     -     -     -     -     yes   -     -     yes   -
-the same, one member removed    -     -     -     -     yes   -     yes   yes   -
+one of three, two new nodes     -     -     -     -     -     -     -     yes   -
+the same, one member removed    -     -     -     -     -     -     yes   yes   -
 two of three, third removed     yes   yes   yes   yes   yes   yes   yes   yes   -
 one of two, other removed       yes   yes   yes   yes   yes   yes   yes   yes   -
 one of three, others removed    yes   yes   yes   yes   yes   yes   yes   yes   yes

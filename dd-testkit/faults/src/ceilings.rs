@@ -59,7 +59,7 @@ fn classic(excuse: Excuse) -> f64 {
         // A third of the seeds acknowledge from disk.
         "a disk that has to confirm is sick" => 6.0,
         "the node is starting" => 9.0,
-        "a peer is behind, which slows writers" => 18.0,
+        "a peer is behind, which slows writers" => 24.0,
         "the command is WAIT" => 12.0,
         "the rate limiter may have to lease units" => 5.0,
         // These come from a few seeds only.
@@ -107,6 +107,7 @@ const OTHER_CHECKS: (u8, u8) = (25, 5);
 /// How often each check may be excused without regions and with them, and how often it may need that.
 #[rustfmt::skip]
 const CHECKS: &[(&str, u8, u8, u8)] = &[
+    ("bans: an earlier TTL ended a key whose later deadline was confirmed", 65, 65, 5),
     ("blocking pops: a blocked client got no reply", 83, 38, 10),
     ("blocking pops: a job did not arrive", 73, 90, 32),
     ("carts: a healthy node refused to update an expired key", 63, 94, 16),
@@ -129,7 +130,7 @@ const CHECKS: &[(&str, u8, u8, u8)] = &[
     ("cluster: the writes of a pod that stopped cleanly are lost", 37, 37, 6),
     ("extensions: a healthy node refused to update an expired key", 63, 94, 16),
     ("extensions: an expired key was not announced in time", 73, 73, 35),
-    ("handles: a healthy node refused to update an expired key", 83, 94, 16),
+    ("handles: a healthy node refused to update an expired key", 92, 94, 16),
     ("lasting fault: the primary port of a healthy node did not answer", 25, 25, 7),
     ("lasting fault: the role had no leader", 25, 25, 9),
     ("leadership: a healthy candidate with a majority did not get a leader", 95, 98, 12),

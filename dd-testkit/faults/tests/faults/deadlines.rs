@@ -213,3 +213,22 @@ fn a_restarted_node_updates_expired_keys_as_soon_as_it_is_ready() {
         cluster.wait(2).await;
     });
 }
+
+#[test]
+fn new_nodes_do_not_let_a_cut_off_member_erase_an_extended_hash() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.call(0, "HSET cart user ann\nEXPIRE cart 8").await;
+        cluster.settle().await;
+        cluster.isolate(&[2, 3, 4]);
+        cluster.call(0, "EXPIRE cart 1000").await;
+        cluster.wait(8).await;
+        cluster.start(3);
+        cluster.start(4);
+        cluster.wait(25).await;
+        let reply = format!("{:?}", cluster.try_call(2, "HSET cart pear 1").await);
+        assert!(reply.contains("TRYAGAIN"), "{reply}");
+        cluster.heal();
+        cluster.settle().await;
+        assert_eq!(cluster.call(0, "HLEN cart").await, Value::Integer(1));
+    });
+}

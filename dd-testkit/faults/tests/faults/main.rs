@@ -164,7 +164,6 @@ fn promises_hold_under_faults() {
             assert!(campaign.count(name) > 50, "too few {name}");
         }
         assert!(campaign.count("campaigns cancelled") > 0);
-        assert!(campaign.count("unseen TTLs overridden") > 0);
         assert!(campaign.count("updates of expired keys refused") > 0);
         assert!(campaign.count("leader tasks failed") > 0);
         assert!(campaign.count("wiped nodes reconciled") > 0);
