@@ -14,6 +14,7 @@ mod slow {
 
     /// One request of each kind. Those that stop the node come last.
     const REQUESTS: &[&str] = &[
+        r#"{"expire-all":{"prefix":"none/","ttl":{"secs":60,"nanos":0}}}"#,
         r#""members""#,
         r#""status""#,
         r#""backup""#,

@@ -26,7 +26,10 @@ mod slow {
         c.answers(&[("set note unique", "ok written")]);
         let printed = text(copy.as_ref(), &["expire-all", "session", "1"]);
         assert_eq!(printed, "keys that got a TTL: 1\n");
-        c.ask_until("keys", |keys| !keys.contains("session"));
+        // Unlike a listing, the status counts an expired key until it is deleted.
+        wait_until("the session is deleted", || {
+            text(copy.as_ref(), &["status"]).contains("\nkeys     1\n")
+        });
         c.close();
         assert!(c.end().success());
 

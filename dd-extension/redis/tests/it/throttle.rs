@@ -230,6 +230,7 @@ mod slow {
         let directory = tempfile::tempdir().unwrap();
         let cluster = TestCluster::realistic(StoreConfig::default()).data(directory.path());
         let mut cluster = cluster.start().await;
+        cluster.converged().await;
         let calls = cluster.store("c").budgets(&CALLS).unwrap();
         calls.spend("ann", 3).await.unwrap();
         cluster.stop("c").await;
