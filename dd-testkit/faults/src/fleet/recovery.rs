@@ -64,8 +64,8 @@ impl Fleet {
         let limit = excuse.map_or_else(remaining, |_| RECOVERY_SECS);
         let end = self.now() + Duration::from_secs(limit);
         // A status is costly, so don't ask for it at every poll.
-        let lists_lost_pods = || self.member_count(self.running()[0]) > self.running().len();
-        while (lists_lost_pods() || !self.problems().is_empty()) && self.now() < end {
+        let has_other_members = || members_of(&self.running_pods()[0]) != self.running_names();
+        while (has_other_members() || !self.problems().is_empty()) && self.now() < end {
             self.wait(2).await;
         }
         let is_quiet = self.problems().is_empty();
