@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use crdt_core::holds;
 use dd_gossip::{MAX_PUSH_EVENTS, NodeId, PushProgress, Replica, Time};
 
 use crate::state::backpressure::weight_written;
@@ -123,15 +124,21 @@ impl Pacer {
         if !self.has_backlog() || is_recent && written + MAX_UNSENT / 4 <= peer_limit {
             return false;
         }
-        self.scan(now, replica);
+        let untracked = self.scan(now, replica);
         let mut is_frame_due = false;
+        // Their last lag would otherwise be reported for as long as they stay connected.
+        for node in untracked.filter(|_| holds!("untracked-peer-has-no-lag")) {
+            is_frame_due |= replica.set_peer_lag(&node, Duration::ZERO);
+        }
         for (node, peer) in &self.peers {
             is_frame_due |= replica.set_peer_lag(node, peer.lag);
         }
         is_frame_due
     }
 
-    fn scan(&mut self, now: Time, replica: &Replica) {
+    /// Updates the windows. Returns the peers that no longer have one, such as a new node that has
+    /// turned out to be in another region.
+    fn scan(&mut self, now: Time, replica: &Replica) -> impl Iterator<Item = NodeId> + use<> {
         let (_, written_before) = std::mem::replace(&mut self.scanned, (now, self.written));
         let mut previous = std::mem::take(&mut self.peers);
         self.peer_limit = None;
@@ -148,6 +155,7 @@ impl Pacer {
         }
         let slowest = self.peers.values().map(|peer| peer.acknowledged).min();
         self.times.forget_up_to(slowest.unwrap_or(self.written));
+        previous.into_keys()
     }
 }
 

@@ -270,3 +270,26 @@ fn a_machine_is_replaced_under_a_new_name_without_an_operator() {
         assert!(has_primary_within(fleet, 3, new).await);
     });
 }
+
+/// Until the members learn its region, they measure its lag like that of a local peer.
+#[test]
+fn a_pod_of_another_region_is_not_reported_as_behind_after_a_slow_load() {
+    let manifest = Manifest {
+        regions: 2,
+        ..Manifest::STATEFUL_SET
+    };
+    run_as(manifest, async |fleet| {
+        grow_to(fleet, 6).await;
+        let killed = fleet.start(3, Load::Slow);
+        fleet.wait(3).await;
+        fleet.kill(&killed, 0);
+        let new = fleet.start(2, Load::Slow);
+        fleet.wait(1).await;
+        fleet.cut_off(&new, 100);
+        fleet.wait(2).await;
+        fleet.heal();
+        assert!(fleet.all_serve_within(30).await);
+        fleet.wait(5).await;
+        assert!(!fleet.problems().concat().contains("behind the writes"));
+    });
+}
