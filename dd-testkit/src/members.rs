@@ -47,7 +47,7 @@ pub struct Members {
     pub loss: usize,
     /// The links, as (from, to), that lose every message although they stay connected.
     pub silent: BTreeSet<(usize, usize)>,
-    /// The expected cluster size that nodes are started with.
+    /// The minimum cluster size that nodes are started with.
     pub of_nodes: Option<usize>,
     /// Assigns a region to each node when it starts.
     pub region_of: fn(usize) -> Option<Region>,

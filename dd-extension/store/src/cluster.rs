@@ -244,7 +244,7 @@ impl Cluster {
     ///
     /// This returns at once, and a store can be started on the result. Until the service
     /// has made the node a [member](crate::Stage::Member), the store is not
-    /// [ready](crate::Store::ready), refuses writes, and its majority reads time out.
+    /// [ready](crate::Store::ready), and its reads and writes fail.
     pub fn with_membership(
         id: ClusterId,
         node: NodeId,
@@ -391,9 +391,8 @@ impl Cluster {
 
     /// Removes a permanently lost member, so that it no longer counts towards majorities.
     ///
-    /// Silence alone never removes a member, because it may only be partitioned. The cluster only
-    /// removes one by itself if `ClusterConfig::nodes` or `ClusterConfig::disposable` says that it
-    /// has been replaced.
+    /// The cluster only removes a member by itself if that has been down for a minute, while
+    /// `ClusterConfig::nodes` others are up.
     ///
     /// Do not remove partitioned nodes: if each side removes the other, both have their own
     /// majorities. A removed node that is still running rejoins as a new member. If it returns

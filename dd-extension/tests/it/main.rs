@@ -36,8 +36,8 @@ mod keys;
 mod large_transfers;
 #[cfg(target_os = "linux")]
 mod lease_fairness;
-mod leave_on_stop;
 mod leaving;
+mod leaving_on_stop;
 mod lifecycle;
 mod link_group;
 mod link_handshakes;

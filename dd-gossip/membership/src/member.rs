@@ -100,7 +100,7 @@ pub enum MemberState {
     Down,
     /// The member has left the cluster.
     Left,
-    /// The member was removed, either explicitly or because other nodes replaced it.
+    /// The member was removed, either explicitly or because it stayed down.
     Removed,
 }
 

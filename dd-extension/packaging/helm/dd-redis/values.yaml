@@ -39,7 +39,7 @@ autoscaling:
 primary:
   # Recommended. The Service `dd-redis` leads to the primary, and writes are acknowledged on disk.
   # The ordinary port moves to 6378 in the pods, and only `dd-redis-any` leads to it. Before you set
-  # this on a running release, read "Moving a running cluster to the primary" in docs/deploying.md.
+  # this on a running release, read "Moving a running cluster to the primary" in docs/primary.md.
   default: false
   # Adds the Service `dd-redis-primary`, which leads to the primary on port 6380. Without `default`,
   # `dd-redis` stays on an ordinary port, and a crash of all pods loses acknowledged writes.

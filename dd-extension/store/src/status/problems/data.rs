@@ -22,7 +22,7 @@ impl Diagnosis<'_> {
             let remedy = format!(
                 "{advice}. To keep this node's data, stop all nodes of the other side together, and \
                  move their data directories away. To keep theirs, do that with the nodes of this \
-                 side. Start the emptied nodes with --seed and --join-only, not with --bootstrap"
+                 side. Start the emptied nodes with --seed and --join-only"
             );
             self.report(ProblemKind::ForeignData, text, remedy).node = Some(node.clone());
         }
