@@ -87,6 +87,24 @@ async fn a_node_that_starts_with_more_data_accepts_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restart_does_not_raise_the_limit_of_a_full_store() {
+    let Some(data) = env::var_os(LIMITED) else {
+        let data = tempfile::tempdir().unwrap();
+        let mut cluster = TestCluster::with_data(unlimited(), &["a"], data.path()).await;
+        for number in 0..AVAILABLE / 4 / VALUE_SIZE + 2 {
+            write(&cluster.store("a"), number).unwrap();
+        }
+        cluster.stop("a").await;
+        let name = "a_restart_does_not_raise_the_limit_of_a_full_store";
+        return run_limited(name, data.path());
+    };
+    let cluster = TestCluster::with_data(StoreConfig::default(), &["a"], data).await;
+    let store = cluster.store("a");
+    assert_eq!(store.status().unwrap().memory_limit, Some(AVAILABLE / 4));
+    assert_eq!(write(&store, u64::MAX).unwrap_err().kind(), ErrorKind::Full);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unlimited_store_and_a_simulated_one_have_no_limit() {
     let limit = async |config: StoreConfig| {
         let cluster = TestCluster::with_nodes(config, &["a"]).await;

@@ -157,6 +157,24 @@ async fn a_cut_off_node_reuses_the_keys_that_it_has_created_since() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cut_off_node_reuses_a_key_whose_ttl_was_a_second() {
+    let (mut cluster, _, c) = with_latency(15 * MS).await;
+    c.update(&CALLS, |it| it.add(1)).unwrap();
+    cluster.converged().await;
+    cluster.isolate("c");
+    // At most one of these times is a whole millisecond.
+    for _ in 0..2 {
+        tokio::time::advance(10 * SECOND + MS / 3).await;
+        assert_eq!(c.update_with_ttl(&CALLS, SECOND, |it| it.add(1)), Ok(()));
+        sleep(2 * SECOND).await;
+        assert_eq!(c.update(&CALLS, |it| it.add(1)), Ok(()));
+        cluster.heal();
+        cluster.converged().await;
+        cluster.isolate("c");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_that_a_peer_may_have_received_is_protected_again() {
     let (mut cluster, _, c) = with_latency(15 * MS).await;
     cluster.isolate("c");

@@ -2,16 +2,19 @@
 
 use std::io::sink;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use dd_extension::tower::Sessions;
 use dd_extension::types::{LwwRegister, OrSet, PnCounter, Shape};
 use dd_extension::{
-    Budgets, Consistency, Key, Keys, PersistError, SpendError, Store, StoreConfig, StoreError,
-    SwimTiming,
+    BarrierError, Budgets, Consistency, Key, Keys, PersistError, SpendError, Store, StoreConfig,
+    StoreError, SwimTiming,
 };
 use dd_testkit::TestCluster;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep};
+use tower_sessions::SessionStore;
+use tower_sessions::session::{Id, Record};
 
 use crate::node::soon;
 
@@ -103,10 +106,14 @@ async fn every_read_and_write_fails_during_a_load() {
         c.expire_all(&LINES, SECOND).err(),
         calls.left("ann").err(),
         calls.try_spend("ann", 1).err(),
+        c.by_bytes().loaded_view().err(),
+        (c.by_bytes().write(Default::default(), |_| Ok(()), |_| {})).err(),
     ];
     assert_eq!(errors, [NOT_READY; _]);
     let refusal = SpendError::Store(StoreError::NotReady);
     assert_eq!(calls.spend("ann", 1).await, Err(refusal));
+    let refusal = BarrierError::from(StoreError::NotReady);
+    assert_eq!(c.confirmed(Consistency::Local).await, Err(refusal));
     let refusal = PersistError::Store(StoreError::NotReady);
     assert_eq!(c.backup_to(sink()).await, Err(refusal));
     assert_eq!(c.status().unwrap().replica.keys, 0);
@@ -203,6 +210,41 @@ mod slow {
                 .iter()
                 .all(|(_, it)| it.is_initial() && !it.is_gone())
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_a_reset_has_discarded_is_not_confirmed() {
+        let mut cluster = with_grace_period().await;
+        let c = cluster.store("c");
+        outlast_grace_period(&mut cluster).await;
+        let ban = c.update_at(Consistency::majority(), &BANS, |it| it.insert("eve"));
+        let outcome = loop {
+            match c.confirmed(Consistency::majority()).await {
+                Err(BarrierError::TimedOut { .. }) => {}
+                outcome => break outcome,
+            }
+        };
+        assert_eq!(outcome, Err(StoreError::NotReady.into()));
+        sleep(MAX_WAIT).await;
+        assert_eq!(c.read(&BANS, |it| it.contains("eve")), Ok(false));
+        assert_eq!(ban.unwrap().await.err(), Some(StoreError::NotReady.into()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_logout_that_a_reset_has_discarded_fails() {
+        let mut cluster = with_grace_period().await;
+        let c = Sessions::new(&cluster.store("c")).wait(MAX_WAIT);
+        let mut record = Record {
+            id: Id(0),
+            data: Default::default(),
+            expiry_date: (SystemTime::now() + 3600 * SECOND).into(),
+        };
+        c.create(&mut record).await.unwrap();
+        outlast_grace_period(&mut cluster).await;
+        assert!(c.delete(&record.id).await.is_err());
+        sleep(MAX_WAIT).await;
+        assert!(c.load(&record.id).await.unwrap().is_some());
+        c.delete(&record.id).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

@@ -80,9 +80,15 @@ impl Store {
         key: &Key<T>,
         update: impl FnOnce(&mut T::Edit<'_>) -> R,
     ) -> Result<UpdateAt<R>, StoreError> {
+        self.check()?;
+        let loaded = self.inner.last_load()?;
         let value = Some(self.update(key, update)?);
         let store = self.clone();
-        let confirmed = Box::pin(async move { store.confirmed(consistency).await });
+        let confirmed = Box::pin(async move {
+            store.confirmed(consistency).await?;
+            // A reset before the first poll may have discarded the update.
+            Ok(store.inner.check_no_load_since(loaded)?)
+        });
         Ok(UpdateAt { value, confirmed })
     }
 }

@@ -25,6 +25,10 @@ impl LoadCounter {
     }
 }
 
+/// See [`Inner::last_load`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastLoad(u64);
+
 impl Inner {
     #[inline]
     pub(crate) fn is_loading(&self) -> bool {
@@ -54,13 +58,26 @@ impl Inner {
     /// Returns the result of `read`, unless the replica was loading at any time during the call.
     #[inline]
     pub(crate) fn if_loaded<R>(&self, read: impl FnOnce() -> R) -> Result<R, StoreError> {
-        let before = self.lifecycle.loads.get();
-        if before % 2 == 1 {
-            return Err(StoreError::NotReady);
-        }
+        let before = self.last_load()?;
         let result = read();
-        match self.lifecycle.loads.get() == before {
-            true => Ok(result),
+        self.check_no_load_since(before)?;
+        Ok(result)
+    }
+
+    /// Identifies the load that has ended last. Fails during a load.
+    #[inline]
+    pub(crate) fn last_load(&self) -> Result<LastLoad, StoreError> {
+        match self.lifecycle.loads.get() {
+            count if count % 2 == 1 => Err(StoreError::NotReady),
+            count => Ok(LastLoad(count)),
+        }
+    }
+
+    /// Fails if the replica has been emptied since `before`.
+    #[inline]
+    pub(crate) fn check_no_load_since(&self, before: LastLoad) -> Result<(), StoreError> {
+        match self.lifecycle.loads.get() == before.0 {
+            true => Ok(()),
             false => Err(StoreError::NotReady),
         }
     }

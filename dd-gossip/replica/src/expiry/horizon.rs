@@ -107,10 +107,11 @@ impl KnownExtensions {
     ) -> bool {
         let wall = expiry.clock.to_local_time(expiry.wall);
         let believed_until = self.horizon.map(|it| it.believed_until(self.now, wall));
-        // The deadline has overridden all extensions from before it was set.
+        // The deadline has overridden all extensions from before it was set. It was rounded up to a
+        // millisecond, and this time down.
         let set_at = expiry_timestamp(contents).map_or(0, |it| Timestamp::from_bits(it).millis());
         believed_until >= Some(expiry.clock.to_local_time(deadline))
-            || deadline <= set_at.saturating_add(millis(SLACK))
+            || deadline <= set_at.saturating_add(millis(SLACK) + 1)
             || self
                 .unshared_keys
                 .as_ref()

@@ -33,6 +33,8 @@ pub struct MaxMemory {
     /// Whether the application has chosen the ceiling.
     pub(super) is_ceiling_explicit: bool,
     pub(super) fallback: Option<u64>,
+    /// By how many bytes the loaded data may exceed the limit before the fallback applies.
+    pub(super) overshoot: u64,
     /// How far the ceiling may be raised for a node that loads more data than its limit.
     max_ceiling: u64,
     pub(super) release: Option<fn()>,
@@ -57,6 +59,7 @@ impl MaxMemory {
             }),
             is_ceiling_explicit: false,
             fallback: None,
+            overshoot: 0,
             max_ceiling: 0,
             release: None,
             in_use: None,
@@ -88,7 +91,12 @@ impl MaxMemory {
         };
         // A store can take three times its data, and the application needs the rest.
         let max = Self::new(available / 4).without_ceiling();
-        Some(max.with_fallback(available / 5 * 4))
+        Some(Self {
+            // A full store is slightly over its limit. No ceiling would stop its writer if a restart
+            // raised that.
+            overshoot: max.bytes / 10,
+            ..max.with_fallback(available / 5 * 4)
+        })
     }
 
     /// Sets the resident memory in bytes that the whole process must stay below, such as the limit
@@ -216,7 +224,10 @@ impl PartialEq for MaxMemory {
         };
         let ceiling = |max: &Self| Some((max.ceiling()?, max.is_ceiling_explicit));
         let sizes = |max: &Self| (max.bytes, ceiling(max), max.fallback, max.max_ceiling);
-        sizes(self) == sizes(other) && is_same && has_same_release
+        sizes(self) == sizes(other)
+            && self.overshoot == other.overshoot
+            && is_same
+            && has_same_release
     }
 }
 
