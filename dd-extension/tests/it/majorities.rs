@@ -151,19 +151,16 @@ async fn bootstrapping_node_of_five_confirms_with_two_members_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn static_peer_list_confirms_before_any_node_votes() {
+async fn static_peer_list_confirms_as_soon_as_its_last_node_has_started() {
     let network = MemoryNetwork::new();
     let a = Node::in_memory(&network, "a", &["a", "b", "c"]).await;
     let _b = Node::in_memory(&network, "b", &["a", "b", "c"]).await;
-    // Only the raw API writes to a store that is not ready.
-    let write = |w: dd_extension::by_bytes::Writing<'_, '_>| {
-        w.transaction.edit::<PnCounter>(b"hits").add(1);
-        Ok::<_, dd_extension::UpdateError>(())
-    };
-    let raw = a.store.by_bytes();
-    raw.write(Default::default(), write, |_| {}).unwrap();
+    let refusal = dd_extension::StoreError::NotReady;
+    assert_eq!(a.store.confirmed(MAJORITY).await, Err(refusal.into()));
+    let _c = Node::in_memory(&network, "c", &["a", "b", "c"]).await;
+    soon(a.store.ready()).await.unwrap();
+    a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     soon(a.store.confirmed(MAJORITY)).await.unwrap();
-    assert!(!votes(&a));
 }
 
 #[tokio::test(start_paused = true)]

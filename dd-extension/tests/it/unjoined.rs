@@ -30,9 +30,11 @@ async fn assert_no_majority(node: &Node) {
         node.store.confirmed(MAJORITY),
         node.store.refreshed(MAJORITY)
     );
-    for outcome in [write, read] {
-        let timed_out = matches!(outcome, Err(BarrierError::TimedOut { .. }));
-        assert!(timed_out, "on {}: {outcome:?}", node.store.node());
+    let timed_out = |outcome| matches!(outcome, &Err(BarrierError::TimedOut { .. }));
+    assert!(timed_out(&read), "on {}: {read:?}", node.store.node());
+    match written {
+        Ok(()) => assert!(timed_out(&write), "on {}: {write:?}", node.store.node()),
+        Err(refusal) => assert_eq!(write, Err(refusal.into())),
     }
 }
 
@@ -54,7 +56,6 @@ async fn a_joining_node_is_ready_only_with_the_data_of_the_cluster() {
         assert!(problem.remedy.contains("Swim::of_nodes"), "{problem}");
         assert_eq!(problems_of(&node.store, "catching_up"), []);
         assert_no_majority(node).await;
-        node.store.confirmed(Consistency::Local).await.unwrap();
     }
 
     network.heal(&id("a"), &id("b"));
