@@ -189,8 +189,6 @@ async fn very_slow_link_makes_writes_wait_once() {
 
 #[tokio::test(start_paused = true)]
 async fn overwrites_do_not_wait_for_other_nodes() {
-    let [a, b, c] = lan().await;
-    c.cut(&[&a, &b]);
     for (command, reply) in [
         ("SET k nx EX 9", "+OK"),
         ("SETEX k 9 new", "+OK"),
@@ -198,7 +196,10 @@ async fn overwrites_do_not_wait_for_other_nodes() {
         ("DEL k", ":0"),
         ("FLUSHALL", "+OK"),
     ] {
-        write(&c, "SET k 5 PX 10").await;
+        let [a, b, c] = lan().await;
+        write(&c, "SET k 5 EX 3").await;
+        c.cut(&[&a, &b]);
+        sleep(3 * SECOND).await;
         assert!(timed(&c, command, reply).await < 5 * MS, "{command}");
     }
 }
@@ -273,9 +274,9 @@ async fn node_of_a_pair_waits_for_its_connection_after_a_pause() {
 async fn survivor_of_a_pair_announces_expired_keys() {
     let [a, b] = lan().await;
     let mut subscriber = subscribe(&a).await;
-    write(&a, "SET k 5 EX 1").await;
+    write(&a, "SET k 5 EX 2").await;
     a.cut(&[&b]);
-    sleep(3 * SECOND).await;
+    sleep(4 * SECOND).await;
     assert_eq!(subscriber.messages().await, ["k"]);
     assert_eq!(timed(&a, "INCR k", ":1").await, Duration::ZERO);
 }

@@ -1,6 +1,6 @@
 //! When pods bootstrap a cluster, and what they do once they have lost its members.
 
-use dd_fault_test::{Fleet, Load, Manifest};
+use dd_fault_test::{Fleet, Load};
 
 use super::{assert_none_serves, run, run_unstarted, start_loading, start_waiting};
 
@@ -110,9 +110,16 @@ fn a_new_cluster_deletes_the_owned_keys_of_the_one_that_died() {
 /// The pod that brings the keys along stops before it is admitted.
 #[test]
 fn a_new_cluster_deletes_the_owned_keys_that_a_loading_pod_has_left() {
-    let skipped = [0, 3, 5, 6].into();
-    Fleet::run_seed(5272, Manifest::DEPLOYMENT, &skipped)
-        .unwrap_or_else(|report| panic!("{report}"));
+    run(1, async |fleet| {
+        let loaded = start_waiting(fleet, 1).await;
+        fleet.kill(&[0, 1, 2], 0);
+        fleet.cut_off(&loaded, 0);
+        fleet.start(3, Load::Fast);
+        fleet.wait(30).await;
+        fleet.heal();
+        fleet.wait(2).await;
+        fleet.stop(&loaded);
+    });
 }
 
 #[test]
