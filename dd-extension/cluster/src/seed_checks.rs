@@ -22,6 +22,8 @@ pub(crate) struct SeedChecks {
     /// The shortest pause before the next check, so that no service can make us spin.
     min_interval: Duration,
     timer: Option<Pin<Box<Sleep>>>,
+    /// Whether the next check is due now, whatever the interval is.
+    pub(crate) is_urgent: bool,
     logged_at: Instant,
     /// What the latest check has found to prevent a bootstrap, with the remedy.
     pub(crate) obstacle: Option<String>,
@@ -36,6 +38,7 @@ impl SeedChecks {
             checked_at: started,
             min_interval: Duration::ZERO,
             timer: None,
+            is_urgent: false,
             logged_at: started,
             obstacle: None,
             is_missing_from_seeds: false,
@@ -54,7 +57,7 @@ impl SeedChecks {
             return Poll::Pending;
         };
         let due = self.checked_at + interval.max(self.min_interval);
-        if Instant::now() < due {
+        if Instant::now() < due && !self.is_urgent {
             let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
             if timer.deadline() != due {
                 timer.as_mut().reset(due);
@@ -63,6 +66,7 @@ impl SeedChecks {
         }
         let seeds = ready!(transport.poll_seed_check(cx));
         self.checked_at = Instant::now();
+        self.is_urgent = false;
         self.min_interval = MIN_INTERVAL;
         let now = Time::from_start(self.checked_at - self.started);
         self.obstacle = membership.handle_seed_check(now, seeds.as_deref());
