@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dd_extension::types::PnCounter;
-use dd_extension::{Cluster, ClusterConfig, Identity, JoinError, Key, StoreConfig};
+use dd_extension::{
+    Cluster, ClusterConfig, Identity, JoinError, Key, Member, MemberState, StoreConfig,
+};
 
 use crate::node::{Node, agree, cluster_id, id, soon, until_real};
 
@@ -53,6 +55,26 @@ async fn identically_configured_nodes_form_one_cluster_and_rejoin_it() {
     soon(a.store.ready()).await.unwrap();
     assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(3));
     assert_eq!(a.cluster.members().len(), 3);
+}
+
+/// Its first check of the seeds was before it had connected.
+#[tokio::test]
+async fn an_additional_node_with_a_disk_leaves_if_it_stops_right_after_its_start() {
+    let data = tempfile::tempdir().unwrap();
+    let named = [free_address(), free_address()];
+    let start = async |name: &str, listen| {
+        let config = config(name, listen, &named).data(data.path().join(name));
+        let cluster = soon(Cluster::join_or_bootstrap(config)).await.unwrap();
+        Node::start(cluster, StoreConfig::local()).await
+    };
+    let (a, b) = tokio::join!(start("a", named[0]), start("b", named[1]));
+    let votes = |node: &Node| node.store.status().unwrap().replica.votes;
+    until_real(|| votes(&a) && votes(&b)).await;
+    let c = start("c", free_address()).await;
+    c.dd.stop().await.unwrap();
+    let has_left = |it: &Member| it.node == id("c") && it.state == MemberState::Left;
+    assert!(c.cluster.members().iter().any(has_left));
+    until_real(|| a.cluster.members().iter().any(has_left)).await;
 }
 
 #[tokio::test]

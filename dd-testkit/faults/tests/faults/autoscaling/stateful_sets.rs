@@ -293,18 +293,3 @@ fn a_pod_of_another_region_is_not_reported_as_behind_after_a_slow_load() {
         assert!(!fleet.problems().concat().contains("behind the writes"));
     });
 }
-
-/// Their first check of the seeds was before they had connected.
-#[test]
-fn pods_leave_if_they_are_scaled_away_as_soon_as_they_serve() {
-    run_undisturbed(async |fleet| {
-        fleet.scale_to(5, Load::Fast);
-        while !fleet.all_serve_within(0).await {
-            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-        }
-        fleet.scale_to(3, Load::Fast);
-        fleet.stopped().await;
-        fleet.wait(1).await;
-        assert_eq!(fleet.member_count(0), 3);
-    });
-}
