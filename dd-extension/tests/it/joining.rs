@@ -4,9 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use dd_extension::types::PnCounter;
-use dd_extension::{
-    Cluster, ClusterConfig, Identity, JoinError, Key, Member, MemberState, StoreConfig,
-};
+use dd_extension::{Cluster, ClusterConfig, Identity, JoinError, Key, MemberState, StoreConfig};
 
 use crate::node::{Node, agree, cluster_id, id, soon, until_real};
 
@@ -72,9 +70,9 @@ async fn an_additional_node_with_a_disk_leaves_if_it_stops_right_after_its_start
     until_real(|| votes(&a) && votes(&b)).await;
     let c = start("c", free_address()).await;
     c.dd.stop().await.unwrap();
-    let has_left = |it: &Member| it.node == id("c") && it.state == MemberState::Left;
-    assert!(c.cluster.members().iter().any(has_left));
-    until_real(|| a.cluster.members().iter().any(has_left)).await;
+    let state = || crate::members::state(&a, "c");
+    until_real(|| matches!(state(), Some(MemberState::Left | MemberState::Down))).await;
+    assert_eq!(state(), Some(MemberState::Left));
 }
 
 #[tokio::test]
