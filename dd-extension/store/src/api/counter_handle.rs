@@ -101,7 +101,8 @@ impl CounterHandle {
     ///
     /// Fails like [`Store::update`], and adds nothing in that case. After a member runs out of
     /// memory, increments may be accepted for another 2 ms.
-    #[inline]
+    // A call would add a quarter to its cost.
+    #[inline(always)]
     pub fn add(&self, n: i64) -> Result<(), StoreError> {
         self.store.check()?;
         match self.stripes.try_add(n) {
