@@ -17,6 +17,8 @@ const RESTART_TIME: Duration = Duration::from_secs(2);
 const MEMBER_WAIT_RETRIES: u32 = 2;
 /// How long a member is down before the others remove it, if new nodes have replaced it.
 const REMOVAL_DELAY: Duration = Duration::from_secs(60);
+/// How long a candidate waits for a majority of voters before it joins without one.
+const WAIT_FOR_VOTERS: Duration = Duration::from_secs(20);
 
 const TOO_LATE: &str = "a node next to a majority is still starting";
 const TOO_EARLY: &str = "a ready node lacks data from before the last convergence";
@@ -52,6 +54,7 @@ impl World {
             }
         };
         let limit = limit + self.horizon_delay(node, &process);
+        let limit = limit + self.admission_delay(node, &process, self.now() - limit.min(age));
         if is_ready || age >= limit {
             let since = self.now() - limit.min(age);
             let trouble = process.trouble.get().since(since);
@@ -83,6 +86,18 @@ impl World {
             && !self.is_majority(node, is_voter)
             && process.store().is_some_and(has_deadlines);
         MAX_HORIZON_WAIT * u32::from(may_wait)
+    }
+
+    /// Returns how long the `process` of `node` may wait to be admitted, because too few members may
+    /// have had a vote since `since`. Restarted members only get theirs back if they reach each other.
+    fn admission_delay(&self, node: usize, process: &Process, since: Duration) -> Duration {
+        let is_candidate = node >= self.size || self.may_have_departed(node, process);
+        let is_voter =
+            |it| self.serves(it, node, since) && self.has_converged_since_start(it, since);
+        let serves_all = |it| (0..self.size).all(|other| self.serves(it, other, since));
+        let may_wait =
+            is_candidate && !self.is_majority(node, is_voter) && !(0..self.size).all(serves_all);
+        WAIT_FOR_VOTERS * u32::from(may_wait)
     }
 
     /// Returns `true` if the members may not have listed `node` when its `process` started.
