@@ -94,6 +94,19 @@ fn an_empty_node_whose_clock_was_ahead_does_not_flood_the_network_while_it_loads
     });
 }
 
+/// Only the candidates know the generation that the member had before.
+#[test]
+fn a_member_whose_clock_was_set_back_does_not_flood_the_candidates_beside_it() {
+    Scenario::new(3).run(async |cluster| {
+        cluster.isolate(&[0, 3, 4]);
+        NEW.into_iter().for_each(|new| cluster.start_joining(new));
+        cluster.wait(2).await;
+        cluster.crash(0);
+        cluster.start_with_clock(0, -3000);
+        cluster.wait(MEMBER_WAIT + 3).await;
+    });
+}
+
 #[test]
 fn an_empty_store_scales_up() {
     Scenario::new(3).run(async |cluster| {
