@@ -7,7 +7,7 @@ use dd_extension::types::LwwRegister;
 use dd_extension::{Keys, MaxMemory, RestoreKeysError, StoreConfig, StoreError};
 use dd_testkit::MemoryNetwork;
 
-use crate::node::{Node, cluster_over, id, ready, until};
+use crate::node::{Node, cluster_over, id, until};
 
 const TEXTS: Keys<LwwRegister<String>> = Keys::with_prefix("text/");
 /// A memory limit whose ceiling on resident memory the test process never reaches.
@@ -45,7 +45,7 @@ mod near_the_ceiling {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::node::{agree, soon};
+    use crate::node::{agree, ready, soon};
 
     /// A memory limit whose ceiling on resident memory the test process always exceeds.
     const TIGHT: MaxMemory = MaxMemory::new(4_000_000).with_ceiling(800_000);
