@@ -113,7 +113,8 @@ impl From<UpdateError> for StoreError {
 #[non_exhaustive]
 pub enum ErrorKind {
     /// This node can't answer now, for example because it is loading or reaches no majority. Retry
-    /// later, or on another node. A write whose confirmation has failed still replicates.
+    /// later, or on another node. A write whose confirmation has timed out still replicates, unless
+    /// the node is reset first.
     Unavailable,
     /// Memory or a budget has run out. A retry only helps once there is room again.
     Full,

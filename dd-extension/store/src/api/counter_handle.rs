@@ -101,7 +101,7 @@ impl CounterHandle {
     ///
     /// Fails like [`Store::update`], and adds nothing in that case. After a member runs out of
     /// memory, increments may be accepted for another 2 ms.
-    // A call would add a quarter to its cost.
+    // Without inlining, an increment takes over a quarter more instructions.
     #[inline(always)]
     pub fn add(&self, n: i64) -> Result<(), StoreError> {
         self.store.check()?;

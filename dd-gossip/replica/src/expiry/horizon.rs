@@ -107,8 +107,8 @@ impl KnownExtensions {
     ) -> bool {
         let wall = expiry.clock.to_local_time(expiry.wall);
         let believed_until = self.horizon.map(|it| it.believed_until(self.now, wall));
-        // The deadline has overridden all extensions from before it was set. It was rounded up to a
-        // millisecond, and this time down.
+        // The deadline has overridden all extensions from before it was set. Deadlines are rounded up
+        // and `set_at` is rounded down, so allow one more millisecond.
         let set_at = expiry_timestamp(contents).map_or(0, |it| Timestamp::from_bits(it).millis());
         believed_until >= Some(expiry.clock.to_local_time(deadline))
             || deadline <= set_at.saturating_add(millis(SLACK) + 1)
