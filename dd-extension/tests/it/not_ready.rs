@@ -231,6 +231,20 @@ mod slow {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn no_node_is_counted_for_a_write_that_a_reset_has_discarded() {
+        let mut cluster = with_grace_period().await;
+        let c = cluster.store("c");
+        outlast_grace_period(&mut cluster).await;
+        let outcome = loop {
+            match c.confirmed_by(2, MAX_WAIT).await {
+                Err(BarrierError::TimedOut { .. }) => {}
+                outcome => break outcome,
+            }
+        };
+        assert_eq!(outcome, Err(StoreError::NotReady.into()));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_logout_that_a_reset_has_discarded_fails() {
         let mut cluster = with_grace_period().await;
         let c = Sessions::new(&cluster.store("c")).wait(MAX_WAIT);
