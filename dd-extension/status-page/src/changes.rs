@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 pub(super) use self::encoder::Encoder;
 use self::event_id::EventId;
 use super::probes::check_loaded;
-use super::routes::{RequestError, loaded_view};
+use super::routes::RequestError;
 
 /// Maximum number of concurrent change feed clients.
 pub const MAX_FEEDS: usize = 16 * 1024;
@@ -213,7 +213,11 @@ impl FeedWriter {
         self.text.extend_from_slice(b"event: reset\ndata: {}\n\n");
         let mut after = None::<Name>;
         loop {
-            let page = loaded_view(&self.store).map_err(|_| FeedClosed)?;
+            let page = self
+                .store
+                .by_bytes()
+                .loaded_view()
+                .map_err(|_| FeedClosed)?;
             let page = page.keys(&self.prefix, after.as_deref(), KEYS_PER_PAGE);
             for key in &page {
                 self.send_key(key).await?;
