@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use crdt_core::{Context, Name};
-use dd_gossip::Changed;
+use dd_gossip::{Changed, Replica};
 
 use super::ByteStore;
 use crate::api::Store;
@@ -41,6 +41,12 @@ impl ByteStore {
             |replica| replica.context().clone(),
             |view| view.context().clone(),
         )
+    }
+
+    /// Returns the number of the last event that this process has created for the application, or 0.
+    /// A stop doesn't wait for later events, which are the store's own.
+    pub async fn last_write(&self) -> u64 {
+        self.0.inner.replica.read(Replica::last_write).await
     }
 
     /// Returns the keys starting with `prefix` that have changed since the causal context `since`.
