@@ -1,5 +1,7 @@
 //! Problems with the stored data: damage, foreign data and type conflicts.
 
+use dd_gossip::Damage;
+
 use super::{Diagnosis, ProblemKind};
 use crate::key::text::{key_in_message, key_of_text};
 
@@ -41,9 +43,19 @@ impl Diagnosis<'_> {
             (problem.node, problem.since) = (Some(node.clone()), Some(*since));
         }
         for repair in &status.repairs {
+            let is_sealed = repair.damage == Damage::Sealed;
             let damage = format!("{:?}", repair.damage).to_lowercase();
-            let text = format!("this node detected damage in its replica ({damage}) and reset it");
+            let text = match is_sealed {
+                true => {
+                    "this node was removed from the cluster for too long, and reset its replica"
+                        .to_owned()
+                }
+                false => {
+                    format!("this node detected damage in its replica ({damage}) and reset it")
+                }
+            };
             let remedy = match repair.unshared {
+                0 if is_sealed => "No write of this process was lost".to_owned(),
                 0 => {
                     "Nothing was lost. If this happens again, test the machine's memory".to_owned()
                 }

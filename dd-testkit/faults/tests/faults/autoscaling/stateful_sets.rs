@@ -106,6 +106,22 @@ fn new_pods_that_end_while_they_load_cost_no_majority() {
 }
 
 #[test]
+fn a_pod_whose_partial_load_is_outdated_reports_no_damage() {
+    run(async |fleet| {
+        let new = start_loading(fleet, 3).await;
+        fleet.wait(2).await;
+        fleet.cut_off(&new, 100);
+        fleet.wait(30).await;
+        fleet.kill(&[1, new[2]], 0);
+        fleet.start_ordinal(1, Load::Fast);
+        fleet.start_ordinal(5, Load::Fast);
+        fleet.wait(30).await;
+        fleet.heal();
+        assert!(fleet.all_serve_within(30).await);
+    });
+}
+
+#[test]
 fn a_pod_that_crashes_while_it_loads_does_not_resume() {
     run(async |fleet| {
         // The first has a new name. The second is a member whose volume was lost.
