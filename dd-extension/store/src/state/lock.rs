@@ -196,8 +196,10 @@ impl Queue {
     }
 
     fn is_starving(&self) -> bool {
-        let moved_at = Duration::from_micros(self.moved_at.load(Ordering::Relaxed));
-        !self.is_empty() && self.created.elapsed() >= moved_at + MAX_OVERTAKING
+        // Read the length first. A thread that joins in between would seem to have waited for long.
+        let moved_at = || Duration::from_micros(self.moved_at.load(Ordering::Relaxed));
+        self.len.load(Ordering::Acquire) > 0
+            && self.created.elapsed() >= moved_at() + MAX_OVERTAKING
     }
 
     fn record_move(&self) {
@@ -210,7 +212,7 @@ impl Queue {
         if self.is_empty() {
             self.record_move();
         }
-        self.len.fetch_add(1, Ordering::Relaxed);
+        self.len.fetch_add(1, Ordering::Release);
         let outcome = block();
         if self.len.fetch_sub(1, Ordering::Relaxed) > 1 {
             self.record_move();
