@@ -111,6 +111,7 @@ mod slow {
         // can't renew with its token, because the service refuses the name of a live member.
         let renewed = a.ask("renew");
         assert!(renewed.starts_with("ok valid for "), "{renewed}");
+        a.ask_until("members", |members| members.contains("pod-x up "));
         let refused = other.ask("renew");
         assert!(
             refused.starts_with("error ") && refused.contains("pod-x is already running"),
