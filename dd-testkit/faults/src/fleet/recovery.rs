@@ -82,8 +82,20 @@ impl Fleet {
         pod.host.run(read).await.is_some()
     }
 
+    /// Returns true if a majority read and write succeed within `seconds`. Only a write also needs the
+    /// members without a vote.
     async fn majority_within(&self, seconds: u64) -> bool {
-        let has_majority = async || self.has_majority(self.running()[0]).await;
+        let has_majority = async || {
+            let number = self.running()[0];
+            let pod = self.pod(number);
+            let write = async {
+                pod.store()?
+                    .confirmed_seen(Consistency::majority())
+                    .await
+                    .ok()
+            };
+            self.has_majority(number).await && pod.host.run(write).await.is_some()
+        };
         self.within(seconds, has_majority).await
     }
 
