@@ -2,9 +2,14 @@
 
 use std::hint::black_box;
 
-use crdt_core::{Causal, Crdt, LwwRegister, MvRegister, OrMap, OrSet, PnCounter, ReplicaId};
+use crdt_core::{
+    Causal, Crdt, LwwRegister, MvRegister, OrMap, OrSet, PnCounter, ReplicaId, Timestamp,
+};
 
 use crate::subject::{Counter, Element, Map, Register, Set};
+
+/// The time of all edits, none of which conflict.
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 /// A `crdt-core` value under benchmark.
 pub struct Ours<T: Crdt>(pub Causal<T>);
@@ -87,7 +92,7 @@ impl Register for Ours<LwwRegister<u64>> {
     }
 
     fn set(&mut self, value: u64) {
-        let set = self.0.update(|register| register.set(&value));
+        let set = self.0.update_at(NOW, |register| register.set(&value));
         black_box(set.expect("the value is within the limits"));
     }
 }
@@ -115,7 +120,7 @@ impl Map for Ours<OrMap<String, MvRegister<u64>>> {
             }
         };
         self.0
-            .update(set)
+            .update_at(NOW, set)
             .expect("the entries are within the limits");
     }
 }

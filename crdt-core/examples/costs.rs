@@ -10,11 +10,15 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use crdt_core::{
-    Causal, Crdt, DwFlag, EwFlag, GSet, List, LwwMap, LwwRegister, MaxRegister, MvRegister, OrMap,
-    OrMultiMap, OrSet, PnCounter, PnCounterMap, RemoveWinsSet, ReplicaId, record,
+    Causal, Crdt, DwFlag, EwFlag, GSet, List, LwwMap, LwwRegister, MaxRegister, MovableList,
+    MvRegister, OrMap, OrMultiMap, OrSet, PnCounter, PnCounterMap, RemoveWinsSet, ReplicaId,
+    Timestamp, record,
 };
 use siphasher::sip128::SipHasher13;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
+
+/// The time of all edits, none of which conflict.
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -59,14 +63,14 @@ impl<T: Crdt> Pair<T> {
             client: Causal::new(id(0)),
             server: Causal::new(id(u32::MAX)),
         };
-        pair.server.update(fill)?;
+        pair.server.update_at(NOW, fill)?;
         pair.edit(|_| ())?;
         Ok(pair)
     }
 
     /// Edits on the client and syncs. Returns the size of the largest message.
     fn edit(&mut self, edit: impl FnOnce(&mut T::Edit<'_>)) -> Result<usize> {
-        self.client.update(edit)?;
+        self.client.update_at(NOW, edit)?;
         let mut largest = 0;
         while self.client.needs_sync("server") {
             let request = self.client.sync_message("server");
@@ -183,7 +187,7 @@ fn item<T: Crdt>(name: &str, add: impl Fn(&mut T::Edit<'_>, &u64)) -> Result {
     let region = Region::new(ALLOCATOR);
     let mut value = Causal::<T>::new(id(0));
     for n in 0..ITEMS {
-        value.update(|value| add(value, &id(n as u32).node()))?;
+        value.update_at(NOW, |value| add(value, &id(n as u32).node()))?;
     }
     let change = region.change();
     let heap = change.bytes_allocated - change.bytes_deallocated;
@@ -205,6 +209,7 @@ fn items() -> Result {
     item::<OrMap<u64, DwFlag>>("DwFlag", |map, n| map.entry(n).disable())?;
     item::<LwwMap<u64, u64>>("LwwMap", |map, n| map.insert(n, n))?;
     item::<List<u64>>("List", |list, n| list.push_back(n))?;
+    item::<MovableList<LwwRegister<u64>>>("MovableList", |list, n| list.push_back().1.set(n))?;
     item::<OrMap<u64, MvRegister<u64>>>("MvRegister", |map, n| map.entry(n).set(n))?;
     item::<OrMap<u64, MaxRegister<u64>>>("MaxRegister", |map, n| map.entry(n).raise(n))?;
     item::<PnCounterMap<u64>>("counter", |map, n| map.entry(n).add(1))?;

@@ -14,6 +14,9 @@ use crdt_core::{
 };
 use siphasher::sip128::SipHasher13;
 
+/// The time of all edits, none of which conflict.
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
+
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 record! {
@@ -118,7 +121,7 @@ fn writes<T: Crdt>(name: &str, value: Causal<T>, edit: impl Fn(&mut T::Edit<'_>,
     let (first, mut edits) = (on_phone.written + on_server.written, 0);
     while on_phone.replacements < 3 || on_server.replacements < 3 || edits < 200 {
         edits += 1;
-        phone.update(|value| edit(value, edits))?;
+        phone.update_at(NOW, |value| edit(value, edits))?;
         on_phone.store(&mut phone);
         server.receive(PHONE, &phone.sync_message(SERVER))?;
         on_server.store(&mut server);

@@ -8,7 +8,10 @@
 use std::env;
 use std::error::Error;
 
-use crdt_core::{Causal, LwwMap, ReplicaId};
+use crdt_core::{Causal, LwwMap, ReplicaId, Timestamp};
+
+/// The time of all edits, none of which conflict.
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 type Tasks = LwwMap<String, bool>;
 
@@ -24,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         with_new_ids = with_new_ids.fork(id(start))?;
         resumed = Causal::resume(&resumed.encode(), id(0))?;
         for tasks in [&mut with_new_ids, &mut resumed] {
-            tasks.update(|tasks| tasks.insert("bread", &(start % 2 == 0)))?;
+            tasks.update_at(NOW, |tasks| tasks.insert("bread", &(start % 2 == 0)))?;
         }
     }
     let (with_new_ids, resumed) = (with_new_ids.encode().len(), resumed.encode().len());

@@ -60,6 +60,7 @@ struct HashMapsAndMachineWords;
 /// ```
 /// #[derive(PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 /// struct User(u64);
+/// impl crdt_core::Payload for User {}
 ///
 /// use crdt_core::{Causal, LwwRegister, ReplicaId};
 /// let register = Causal::<LwwRegister<User>>::new(ReplicaId::new(1, 1));
@@ -68,6 +69,7 @@ struct HashMapsAndMachineWords;
 /// ```compile_fail,E0277
 /// #[derive(PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 /// struct User(u64);
+/// impl crdt_core::Payload for User {}
 ///
 /// use crdt_core::{Causal, OrSet, ReplicaId};
 /// let set = Causal::<OrSet<User>>::new(ReplicaId::new(1, 1));
@@ -193,3 +195,39 @@ struct OtherTypes;
 /// view.len();
 /// ```
 struct Contexts;
+
+/// A struct is only a payload once its encoding has been chosen, also inside a collection.
+///
+/// ```
+/// use crdt_core::{Binary, Causal, List, LwwRegister, Payload, ReplicaId};
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct User(u32);
+/// let users = Causal::<List<Vec<Binary<User>>>>::new(ReplicaId::new(1, 1));
+/// impl Payload for User {}
+/// let user = Causal::<LwwRegister<User>>::new(ReplicaId::new(1, 1));
+/// ```
+///
+/// ```compile_fail,E0277
+/// use crdt_core::{Causal, LwwRegister, ReplicaId};
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct User(u32);
+/// let user = Causal::<LwwRegister<User>>::new(ReplicaId::new(1, 1));
+/// ```
+///
+/// ```compile_fail,E0277
+/// use crdt_core::{Causal, List, ReplicaId};
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct User(u32);
+/// let users = Causal::<List<Vec<User>>>::new(ReplicaId::new(1, 1));
+/// ```
+struct StructsAsPayloads;
+
+/// A record and its plain struct must have the same fields.
+///
+/// ```compile_fail,E0063
+/// struct Data { count: i64, other: bool }
+/// crdt_core::record! {
+///     struct Record: "record", View, Edit for Data { count: crdt_core::PnCounter }
+/// }
+/// ```
+struct PlainStructWithOtherFields;

@@ -17,6 +17,9 @@ pub(crate) trait Guard {
 
     /// Checks a whole value. `contents` starts at its floor.
     fn check_whole(&mut self, contents: Reader<'_>) -> Result<(), DecodeError>;
+
+    /// Receives the context of a message's sender, without which no events are merged or answered.
+    fn note_sender(&mut self, _context: &Context) {}
 }
 
 /// Refuses nothing.
@@ -37,6 +40,8 @@ pub struct Allowance {
     pub max: Expansion,
     /// What has been counted so far.
     pub used: Expansion,
+    /// The context of the message's sender, if the receiver could work it out.
+    pub sender: Option<Context>,
     known: Context,
 }
 
@@ -46,6 +51,7 @@ impl Allowance {
         Self {
             max,
             used: Expansion::default(),
+            sender: None,
             known: known.clone(),
         }
     }
@@ -58,6 +64,10 @@ impl Allowance {
 }
 
 impl Guard for Allowance {
+    fn note_sender(&mut self, context: &Context) {
+        self.sender = Some(context.clone());
+    }
+
     fn check_unit(&mut self, unit: Reader<'_>) -> Result<(), DecodeError> {
         self.used.add(unit, &self.known);
         match self.is_exceeded() {

@@ -12,7 +12,7 @@ use crate::sync::Peers;
 use crate::types::Crdt;
 use crate::types::shape::Shape;
 use crate::untyped::{Untyped, decode_contents};
-use crate::{Context, ReplicaId, Timestamp};
+use crate::{Context, ReplicaId};
 
 /// Encodes `value` and `peers` as [`Causal::save`](crate::Causal::save) does.
 pub(crate) fn save(value: &Untyped, peers: &Peers, shape: &Shape) -> Vec<u8> {
@@ -47,7 +47,7 @@ fn decode<T: Crdt>(
     };
     let context = Context::decode(&mut r)?;
     guard.check_whole(r.clone())?;
-    let mut value = Untyped::new(decode_contents(context, &mut r)?, replica, Timestamp::ZERO);
+    let mut value = Untyped::new(decode_contents(context, &mut r)?, replica);
     let mut peers = Peers::default();
     if is_saved {
         let index = ContextIndex::new(value.store.context());

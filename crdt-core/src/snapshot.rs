@@ -12,12 +12,13 @@ use crate::types::Crdt;
 /// It shares its memory with the value, and keeps alive the parts that have changed since.
 ///
 /// ```
-/// use crdt_core::{Causal, LwwMap, ReplicaId};
+/// use crdt_core::{Causal, LwwMap, ReplicaId, Timestamp};
 ///
+/// let now = Timestamp::from_millis(1);
 /// let mut ann = Causal::<LwwMap<u32, String>>::new(ReplicaId::new(1, 1));
 /// let mut bob = Causal::<LwwMap<u32, String>>::new(ReplicaId::new(2, 1));
-/// ann.update(|notes| notes.insert(&1, "milk"))?;
-/// bob.update(|notes| notes.insert(&2, "bread"))?;
+/// ann.update_at(now, |notes| notes.insert(&1, "milk"))?;
+/// bob.update_at(now, |notes| notes.insert(&2, "bread"))?;
 ///
 /// let before = ann.snapshot();
 /// ann.merge(&bob)?;

@@ -1,5 +1,6 @@
 //! A standalone value without a replica id, which can be copied, sent and merged.
 
+use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
@@ -7,21 +8,24 @@ use dd_crdt_causality::serde_bytes;
 use dd_crdt_kernel::DotStore;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::collection::without_removed_names;
+use crate::digest::Digest;
 use crate::saved_format::DuplicateReplicaId;
 use crate::sync::Peers;
 use crate::types::Crdt;
 use crate::types::shape::Shape;
-use crate::untyped::{NOBODY, Untyped};
-use crate::{Context, Timestamp, reused_id, saved_value};
+use crate::untyped::{NOBODY, Untyped, can_gain};
+use crate::{Context, Payload, reused_id, saved_value};
 
 /// The state of a replicated value of type `T`, as a plain value that can be sent and merged.
 ///
 /// [`Causal::state`](crate::Causal::state) returns one, and
-/// [`Causal::merge_state`](crate::Causal::merge_state) takes it. A state has no replica id and can't
-/// be edited, so copies of it are safe. Cloning takes O(1).
+/// [`Causal::merge_state`](crate::Causal::merge_state) takes it. A state has no replica id, so copies
+/// of it are safe. To edit one, continue it with [`Causal::from_state`](crate::Causal::from_state).
+/// Cloning takes O(1).
 ///
-/// Two states are equal if they have seen the same events. They then show the same value, but their
-/// bytes can differ, because replicas collect tombstones independently.
+/// Two states are equal if they have seen the same events and hold the same data, which takes O(n) to
+/// check. Their bytes can still differ, because replicas collect tombstones independently.
 ///
 /// # Serialization
 ///
@@ -29,8 +33,10 @@ use crate::{Context, Timestamp, reused_id, saved_value};
 /// has a checksum, and [`Causal::load`](crate::Causal::load) accepts its bytes. In JSON and other
 /// human-readable formats, they are a base64 string.
 ///
-/// **The bytes include more than the value shows:** removed keys and elements, and values that have
-/// lost a conflict. To show a value to someone, serialize its [`view`](Self::view).
+/// The bytes have no removed keys or elements, so their reader can't send those removals as deltas.
+/// They do include the values that have lost a conflict, the keys of removed counters, and the removed
+/// elements of a [`RemoveWinsSet`](crate::RemoveWinsSet). To show a value to someone, serialize its
+/// [`view`](Self::view).
 ///
 /// Deserializing has the limits of [`Causal::merge_encoded`](crate::Causal::merge_encoded), so a
 /// small input can take a lot of memory. A server for devices that it does not control should use
@@ -103,7 +109,7 @@ impl<T: Crdt> CausalState<T> {
         if let Some(id) = reused_id::find_between(&self.store, &other.store) {
             return Err(DuplicateReplicaId(id));
         }
-        if !other.context().is_subset(self.context()) {
+        if can_gain(&self.store, &other.store) {
             self.store.join(&other.store);
         }
         Ok(())
@@ -125,7 +131,9 @@ impl<T> Default for CausalState<T> {
 
 impl<T> PartialEq for CausalState<T> {
     fn eq(&self, other: &Self) -> bool {
-        self.store.context() == other.store.context()
+        // The data only differs if `forget` has left a replica out.
+        let digest = |state: &Self| Digest::default().get(&mut state.store.clone());
+        self.store.context() == other.store.context() && digest(self) == digest(other)
     }
 }
 
@@ -145,10 +153,16 @@ where
 
 impl<T: Crdt> Serialize for CausalState<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let value = Untyped::new(self.store.clone(), NOBODY, Timestamp::ZERO);
-        let bytes = saved_value::save(&value, &Peers::default(), &Shape::of::<T>());
-        serde_bytes::serialize(&bytes, serializer)
+        serde_bytes::serialize(&export(&self.store, &Shape::of::<T>()), serializer)
     }
+}
+
+impl<T: Crdt> Payload for CausalState<T> {}
+
+/// Encodes `store` for others, without removed keys and elements.
+pub(crate) fn export(store: &DotStore, shape: &Shape) -> Vec<u8> {
+    let store = without_removed_names(store).unwrap_or_else(|| store.clone());
+    saved_value::save(&Untyped::new(store, NOBODY), &Peers::default(), shape)
 }
 
 /// Accepts the same bytes as [`Causal::merge_encoded`](crate::Causal::merge_encoded).

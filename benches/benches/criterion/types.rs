@@ -6,11 +6,14 @@ use std::ops::Range;
 use benches::spread;
 use crdt_core::{
     Causal, CountedRegister, Crdt, DwFlag, EwFlag, GCounter, GSet, Joined, Lattice, List, LwwMap,
-    LwwRegister, MaxRegister, MinRegister, MvRegister, OrMultiMap, OrSet, PnCounter, PnCounterMap,
-    RemoveWinsSet, ReplicaId,
+    LwwRegister, MaxRegister, MinRegister, MovableList, MvRegister, OrMultiMap, OrSet, Payload,
+    PnCounter, PnCounterMap, RemoveWinsSet, ReplicaId, Timestamp,
 };
 use criterion::{BatchSize, Criterion};
 use serde::{Deserialize, Serialize};
+
+/// The time of all edits, none of which conflict.
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 /// Number of updates that build a value. Collections end up with this many elements.
 const UPDATES: u64 = 1_000;
@@ -18,6 +21,8 @@ const UPDATES: u64 = 1_000;
 /// A minimal lattice: bits that are joined with OR.
 #[derive(Default, Serialize, Deserialize)]
 struct Bits(u64);
+
+impl Payload for Bits {}
 
 impl Lattice for Bits {
     const NAME: &'static str = "bits";
@@ -37,6 +42,9 @@ pub(crate) fn bench(c: &mut Criterion) {
     bench_type::<CountedRegister<u64>>(c, "CountedRegister", |register, n| register.set(&n));
     bench_type::<MaxRegister<u64>>(c, "MaxRegister", |register, n| register.raise(&n));
     bench_type::<MinRegister<u64>>(c, "MinRegister", |register, n| register.lower(&!n));
+    bench_type::<MovableList<LwwRegister<u64>>>(c, "MovableList", |list, n| {
+        list.insert(n as usize / 2).1.set(&n);
+    });
     bench_type::<GSet<u64>>(c, "GSet", |set, n| {
         set.insert(&spread(n));
     });
@@ -60,7 +68,7 @@ pub(crate) fn bench(c: &mut Criterion) {
 /// Benchmarks the type `T`, where `edit` makes the `n`-th update.
 fn bench_type<T: Crdt>(c: &mut Criterion, name: &str, edit: fn(&mut T::Edit<'_>, u64)) {
     let update = |value: &mut Causal<T>, n| {
-        let updated = value.update(|value| edit(value, n));
+        let updated = value.update_at(NOW, |value| edit(value, n));
         black_box(updated.expect("the update is within the limits"));
     };
     let build = |replica, updates: Range<u64>| {

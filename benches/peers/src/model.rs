@@ -36,6 +36,10 @@ pub(crate) enum PlaylistEdit {
     Move {
         from: usize,
         to: usize,
+        #[cfg_attr(
+            not(feature = "peers"),
+            expect(dead_code, reason = "only others reinsert it")
+        )]
         song: String,
     },
 }

@@ -82,8 +82,7 @@ impl<F: FnMut() -> u64> TimeSource for F {
 /// A timestamp that is further ahead of the time source indicates a faulty clock.
 /// [`observe`](Self::observe) reports it and only advances to the drift limit, so one bad clock
 /// cannot drag the whole cluster forward indefinitely. Overwriting a value with such a timestamp
-/// still works, because a last-writer-wins write always gets a later timestamp than the values it
-/// replaces.
+/// still works, because a write always replaces the values that it has seen.
 ///
 /// ```
 /// use core::time::Duration;

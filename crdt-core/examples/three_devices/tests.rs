@@ -46,7 +46,9 @@ impl Files {
         let fill = |notes: &mut crdt_core::LwwMapEdit<'_, String, String>| {
             (1..NOTES).for_each(|n| notes.insert(&n.to_string(), "text"));
         };
-        device.notes.update(fill)?;
+        device
+            .notes
+            .update_at(crdt_core::Timestamp::from_millis(1), fill)?;
         device.write("0", "text")?;
         Ok(device)
     }

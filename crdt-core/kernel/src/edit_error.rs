@@ -80,6 +80,18 @@ pub enum EditError {
         /// Maximum allowed depth.
         max: usize,
     },
+    /// The update has no time, which a last-writer-wins write needs.
+    #[error(
+        "this write needs the time, so that the later of two concurrent writes wins: call \
+         `update_at` or `try_update_at`"
+    )]
+    NoTime,
+    /// A plain value was changed in a direction that its type, which this names, does not allow.
+    #[error(
+        "a `{0}` only changes in one direction, and this write goes in the other: use a \
+         `PnCounter`, an `OrSet` or an `LwwRegister` for such data"
+    )]
+    OnlyGrows(&'static str),
     /// A payload could not be encoded.
     #[error("cannot encode the payload: {0}")]
     Payload(#[from] dd_crdt_encoding::payload::PayloadError),

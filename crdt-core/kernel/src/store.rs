@@ -21,6 +21,7 @@ use crate::drop_tombstones::NewestOverwrites;
 use crate::observer::ChangeObserver;
 use crate::recent_paths::RecentPaths;
 use crate::removal::{PendingRemoval, apply_cuts};
+use crate::sorted_children::OrderCache;
 use crate::tree::edit::Scratch;
 use crate::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
 use crate::tree::finger::Finger;
@@ -49,6 +50,7 @@ pub struct DotStore {
     /// An index of the paths of recent events. `None` for a standalone value, which is not polled
     /// repeatedly for new events.
     pub(super) recent: Option<RecentPaths>,
+    pub(super) orders: OrderCache,
 }
 
 impl PartialEq for DotStore {
@@ -76,6 +78,19 @@ impl DotStore {
             floor,
             ..Self::default()
         }
+    }
+
+    /// Removes `origin` from the context, unless the tree or the floor may refer to its events.
+    pub fn forget_origin(&mut self, origin: ReplicaId) {
+        let is_named = self.root.tables.origins().any(|id| id == origin);
+        if !is_named && self.floor.get(origin) == 0 {
+            self.context.set(origin, Seqs::default());
+        }
+    }
+
+    /// Returns the cache of [sorted children](crate::Cursor::sorted_children).
+    pub fn order_cache(&mut self) -> &mut OrderCache {
+        &mut self.orders
     }
 
     /// Starts tracking the paths of recent events, which enables

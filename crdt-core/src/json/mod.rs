@@ -1,14 +1,20 @@
 //! JSON-encoded payloads, which support adding and removing fields.
 
 mod diagnosis;
+mod unknown_fields;
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use core::cell::Cell;
+use core::cmp::Ordering;
 use core::fmt;
+use core::hash::{Hash, Hasher};
 use core::marker::PhantomData;
 use core::ops::{Deref, DerefMut};
 
+use dd_crdt_causality::holds;
 use dd_crdt_encoding::JSON_TEXT;
+use dd_crdt_encoding::payload::Payload;
 use serde::de::{self, DeserializeOwned, Error as _, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -19,27 +25,22 @@ use serde_json::Value;
 /// Use it for any struct in a register, an [`LwwMap`](crate::LwwMap) or a
 /// [`List`](crate::List). In `crdt-core`, it requires the `json` feature, which needs `std`.
 ///
-/// The default encoding omits field names, so a struct that gains a field cannot read older data.
-/// With `Json`, fields can be added, removed and reordered. A new field must be an `Option` or have
-/// `#[serde(default)]`. A release drops the fields that it does not know when it writes a value
-/// back, unless it collects them with `#[serde(flatten)]`. `dd_extension::guide::payloads` has the
-/// steps for each kind of change.
+/// Fields can be added, removed and reordered. A new field must be an `Option` or have
+/// `#[serde(default)]`. `dd_extension::guide::payloads` has the steps for each kind of change.
 ///
 /// ```
-/// use crdt_core::{Causal, Json, LwwRegister, PayloadError, ReplicaId};
+/// use crdt_core::{Causal, Json, LwwRegister, PayloadError, ReplicaId, Timestamp};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Default, Serialize, Deserialize)]
 /// struct User {
 ///     name: String,
 ///     mail: Option<String>, // added in version 2
-///     #[serde(flatten)]
-///     unknown: serde_json::Map<String, serde_json::Value>,
 /// }
 ///
 /// let mut stored = Causal::<LwwRegister<Json<User>>>::new(ReplicaId::new(1, 1));
 /// // On a `Store`, one call also keeps another thread's change from coming in between.
-/// stored.try_update(|stored| {
+/// stored.try_update_at(Timestamp::from_millis(1), |stored| {
 ///     let mut user = stored.view().get()?.unwrap_or_default();
 ///     user.name = "Ann".to_owned();
 ///     stored.set(&user);
@@ -48,48 +49,124 @@ use serde_json::Value;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// JSON is larger and slower than the default encoding. A value written as `T` cannot be read as
+/// # Unknown fields
+///
+/// A `Json<T>` remembers the text that it was read from, and writes back the fields that `T` does not
+/// know, at any depth. So **change the value that you have read,** through the wrapper. `Json(value)`
+/// is a new value, which has no unknown fields. Use it to replace one user with another, or with
+/// [`into_known`](Self::into_known) to drop a field that you have removed from `T`.
+///
+/// The elements of an array keep their unknown fields if they are unchanged. A write fails if one with
+/// unknown fields is gone while another has appeared, because that may be an edit. To allow that,
+/// collect the fields in the element with `#[serde(flatten)]`.
+///
+/// Comparisons, hashes and `Debug` only cover `T`.
+///
+/// # Limits
+///
+/// JSON is larger and slower than the binary encoding. A value written as `T` cannot be read as
 /// `Json<T>`. Reading JSON that `T` does not accept fails with
 /// [`PayloadError::Json`](crate::PayloadError::Json). So does writing a value that JSON can't
 /// hold, such as an infinite float or NaN, or a map whose keys are structs.
 ///
 /// In a human-readable format, such as a view of a record passed to `serde_json`, a `Json<T>`
 /// appears exactly like a `T`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Json<T>(pub T);
+#[derive(Clone, Default)]
+pub struct Json<T> {
+    value: T,
+    /// The stored text from which the value was read.
+    read: Option<Box<str>>,
+}
+
+/// Wraps a new value, which has no [unknown fields](struct@Json#unknown-fields).
+#[expect(non_snake_case, reason = "this is the constructor of the type")]
+pub const fn Json<T>(value: T) -> Json<T> {
+    Json { value, read: None }
+}
+
+impl<T> Json<T> {
+    /// Returns the value, and drops the fields that only other releases know.
+    pub fn into_known(self) -> T {
+        self.value
+    }
+}
+
+impl<T: Serialize + DeserializeOwned + 'static> Payload for Json<T> {}
 
 impl<T> Deref for Json<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        &self.0
+        &self.value
     }
 }
 
 impl<T> DerefMut for Json<T> {
     fn deref_mut(&mut self) -> &mut T {
-        &mut self.0
+        &mut self.value
     }
 }
 
 impl<T> From<T> for Json<T> {
     fn from(value: T) -> Self {
-        Self(value)
+        Json(value)
     }
 }
 
-impl<T: Serialize> Serialize for Json<T> {
+impl<T: PartialEq> PartialEq for Json<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.value == other.value
+    }
+}
+
+impl<T: Eq> Eq for Json<T> {}
+
+impl<T: PartialOrd> PartialOrd for Json<T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        self.value.partial_cmp(&other.value)
+    }
+}
+
+impl<T: Ord> Ord for Json<T> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.value.cmp(&other.value)
+    }
+}
+
+impl<T: Hash> Hash for Json<T> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.value.hash(state);
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Json<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Json").field(&self.value).finish()
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Serialize for Json<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() && !IN_STORED_TEXT.get() {
-            return self.0.serialize(serializer);
+            return self.value.serialize(serializer);
         }
-        let text = in_stored_text(|| serde_json::to_string(&self.0));
+        let text = in_stored_text(|| {
+            let text = serde_json::to_string(&self.value)?;
+            match self
+                .read
+                .as_ref()
+                .filter(|_| holds!("json-keeps-unknown-fields"))
+            {
+                Some(read) => unknown_fields::keep::<T>(read, text),
+                None => Ok(text),
+            }
+        });
         // JSON has `null` in place of a non-finite float, so other text needs no inspection.
         let is_plain = text.as_ref().is_ok_and(|text| !text.contains("null"));
         if is_plain || IN_STORED_TEXT.get() {
             return serializer.serialize_str(&text.map_err(S::Error::custom)?);
         }
-        serializer.serialize_newtype_struct(JSON_TEXT, &Converted(&self.0, text))
+        serializer.serialize_newtype_struct(JSON_TEXT, &Converted(&self.value, text))
     }
 }
 
@@ -114,11 +191,12 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
             parse_stored(&String::deserialize(deserializer)?)
         } else if deserializer.is_human_readable() {
             let shown = Value::deserialize(deserializer)?;
-            T::deserialize(&shown).or_else(|error| shown.as_str().map_or(Err(error), parse_stored))
+            let value = T::deserialize(&shown).map(Json);
+            value.or_else(|error| shown.as_str().map_or(Err(error), parse_stored))
         } else {
             deserializer.deserialize_newtype_struct(JSON_TEXT, StoredText(PhantomData))?
         };
-        value.map(Self).map_err(D::Error::custom)
+        value.map_err(D::Error::custom)
     }
 }
 
@@ -127,7 +205,7 @@ struct StoredText<T>(PhantomData<T>);
 
 impl<'de, T: DeserializeOwned> Visitor<'de> for StoredText<T> {
     /// An error here means that the text is not JSON at all, so it was written as a binary type.
-    type Value = serde_json::Result<T>;
+    type Value = serde_json::Result<Json<T>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a string of JSON")
@@ -166,8 +244,11 @@ std::thread_local! {
     static IN_STORED_TEXT: Cell<bool> = const { Cell::new(false) };
 }
 
-fn parse_stored<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
-    in_stored_text(|| serde_json::from_str(text))
+fn parse_stored<T: DeserializeOwned>(text: &str) -> serde_json::Result<Json<T>> {
+    Ok(Json {
+        value: in_stored_text(|| serde_json::from_str(text))?,
+        read: Some(text.into()),
+    })
 }
 
 /// Runs `convert` with [`IN_STORED_TEXT`] set. The previous value is restored even on panic.
@@ -187,7 +268,9 @@ mod tests {
     use alloc::borrow::ToOwned;
 
     use super::*;
-    use crate::{Causal, LwwRegister, ReplicaId, check_payload};
+    use crate::{Causal, LwwRegister, ReplicaId, Timestamp, check_payload};
+
+    const NOW: Timestamp = Timestamp::from_millis(1);
 
     #[derive(Serialize, Deserialize)]
     struct Before {
@@ -207,17 +290,17 @@ mod tests {
         let (name, town) = ("Ann".to_owned(), "Leeds".to_owned());
         let mut user = Causal::<LwwRegister<Json<Before>>>::new(ReplicaId::new(1, 1));
         let before = Json(Before { name, town });
-        user.update(|user| user.set(&before)).unwrap();
+        user.update_at(NOW, |user| user.set(&before)).unwrap();
         let mut user =
             Causal::<LwwRegister<Json<After>>>::load(&user.encode(), ReplicaId::new(2, 1)).unwrap();
-        let Json(mut ann) = user.view().get().unwrap().unwrap();
-        let Json(Before { name, town }) = before;
+        let mut ann = user.view().get().unwrap().unwrap();
+        let Before { name, town } = before.into_known();
         assert_eq!((&ann.name, &ann.town, &ann.mail), (&name, &town, &None));
         ann.mail = Some("ann@example.org".to_owned());
-        user.update(|user| user.set(&Json(ann))).unwrap();
+        user.update_at(NOW, |user| user.set(&ann)).unwrap();
         let user = Causal::<LwwRegister<Json<Before>>>::load(&user.encode(), ReplicaId::new(3, 1))
             .unwrap();
-        assert_eq!(user.view().get().unwrap().unwrap().0.name, name);
+        assert_eq!(user.view().get().unwrap().unwrap().name, name);
     }
 
     #[test]

@@ -50,7 +50,7 @@ macro_rules! element_as {
             const FROM_INNER: fn($inner) -> $type = $from_inner;
 
             impl $crate::Element for $type {
-                fn shape(out: &mut $crate::ShapeText) {
+                fn shape(out: &mut $crate::__String) {
                     <$inner as $crate::Element>::shape(out);
                 }
 

@@ -114,7 +114,7 @@ pub struct SetIter<'a, E> {
 
 /// A handle for modifying a [`GSet`] during an update.
 pub struct GSetEdit<'a, E> {
-    cursor: Cursor<'a>,
+    pub(super) cursor: Cursor<'a>,
     element: PhantomData<E>,
 }
 
@@ -193,8 +193,7 @@ impl<'a, E: Element> SetView<'a, E> {
 
     /// Iterates over the elements in ascending order.
     ///
-    /// Skips entries that cannot be decoded, such as an enum variant that only a later version
-    /// knows. [`malformed`](Self::malformed) counts them.
+    /// Skips entries that cannot be decoded. [`malformed`](Self::malformed) counts them.
     pub fn iter(&self) -> SetIter<'a, E> {
         SetIter::over(ChildRange::all(self.node))
     }
@@ -239,7 +238,7 @@ impl<'a, E: Element> SetView<'a, E> {
     }
 
     /// Returns the number of entries that cannot be decoded as an `E`. This is 0 unless a faulty
-    /// peer, or one that knows more variants of an enum, wrote to the set. O(n).
+    /// peer wrote to the set. O(n).
     pub fn malformed(&self) -> usize {
         self.len() - self.iter().count()
     }

@@ -1,11 +1,11 @@
 //! Tests for untrusted input. Decoding must never panic, must use memory proportional to the input,
 //! and must only accept bytes that re-encode identically.
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::kernel::{MAX_ATOMIC_GROUP_PATHS, MAX_ITEMS, MAX_TOTAL, Unit};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
+use crdt_core::kernel::{Dot, MAX_ATOMIC_GROUP_PATHS, MAX_ITEMS, MAX_TOTAL, Unit, VersionVector};
 use crdt_core::{
-    Causal, Context, Crdt, Delta, Dot, DuplicateReplicaId, GCounter, Limits, LoadError, LwwMap,
-    MAX_SEQ, OrMap, OrSet, PnCounter, Seqs, Shape, VersionVector,
+    Causal, Context, Crdt, Delta, DuplicateReplicaId, GCounter, Limits, LoadError, LwwMap, MAX_SEQ,
+    OrMap, OrSet, PnCounter, Seqs, Shape,
 };
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -1,11 +1,11 @@
 //! Tests for atomic groups: how multi-key transactions are recorded, stored, sent and collected.
 
-use crdt_core::codec::{Reader, Writer};
+use crdt_core::kernel::codec::{Reader, Writer};
 use crdt_core::kernel::{
-    AtomicGroup, Comparison, DotStore, EditError, MAX_ATOMIC_GROUP_PATHS, Transaction, Unit,
+    AtomicGroup, Comparison, Dot, DotStore, EditError, MAX_ATOMIC_GROUP_PATHS, Transaction, Unit,
     UnitBuilder, Value,
 };
-use crdt_core::{Context, Dot, Limits, Name, Path, Timestamp};
+use crdt_core::{Context, Limits, Name, Path, Timestamp};
 
 use crate::support::catching_up::commit;
 use crate::support::replica;

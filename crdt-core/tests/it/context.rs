@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::{Context, Dot, MAX_RANGES, MAX_SEQ, ReplicaId, Seqs, VersionVector};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
+use crdt_core::kernel::{Dot, VersionVector};
+use crdt_core::{Context, MAX_RANGES, MAX_SEQ, ReplicaId, Seqs};
 use proptest::prelude::*;
 
 use crate::support::{property, replica};

@@ -1,10 +1,8 @@
 //! Counters and registers with many writers, whose events are applied and loaded in a single pass.
 
-use crdt_core::codec::Writer;
-use crdt_core::kernel::{ChangeObserver, DotStore, EntryRef, Unit};
-use crdt_core::{
-    Causal, Context, CountedRegister, LoadError, LwwRegister, Name, OrMap, PnCounter, VersionVector,
-};
+use crdt_core::kernel::codec::Writer;
+use crdt_core::kernel::{ChangeObserver, DotStore, EntryRef, Unit, VersionVector};
+use crdt_core::{Causal, Context, CountedRegister, LoadError, LwwRegister, Name, OrMap, PnCounter};
 
 use crate::support::random::{Random, seeds};
 use crate::support::{DeltaParts, copy, empty, kernel_state, merged, replica, store_of, update};

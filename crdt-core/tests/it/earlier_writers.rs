@@ -1,6 +1,6 @@
 //! An ordered delta leaves out the earlier writers of a field, so a tombstone has two forms.
 
-use crdt_core::kernel::{OrderedDelta, SyncPeers, UntypedValue, ValueChange};
+use crdt_core::kernel::{EditState, OrderedDelta, UntypedValue, ValueChange};
 use crdt_core::{Causal, MvRegister};
 
 use super::sync::sync;
@@ -14,14 +14,14 @@ const WRITERS: u64 = 40;
 /// Returns a copy of `value` with the id `id`.
 fn typed(value: &UntypedValue, id: u64) -> Causal<Field> {
     let fork = |it: &mut Causal<Field>| it.fork(replica(id)).expect("the id is new");
-    (value.clone()).edit(replica(1000), &mut SyncPeers::default(), fork)
+    (value.clone()).edit(replica(1000), &mut EditState::default(), fork)
 }
 
 /// Lets the id `writer` overwrite the field, and returns the encoded delta.
 fn overwrite(value: &mut UntypedValue, writer: u64) -> Vec<u8> {
     let before = value.clone();
     let set = |it: &mut Causal<Field>| _ = update(it, |field| field.set(&writer));
-    value.edit(replica(writer), &mut SyncPeers::default(), set);
+    value.edit(replica(writer), &mut EditState::default(), set);
     match before.change_to(value) {
         ValueChange::Delta(bytes) => bytes,
         other => panic!("{other:?}"),
@@ -36,7 +36,7 @@ fn apply(value: &mut UntypedValue, delta: &[u8]) {
 fn first_value() -> UntypedValue {
     let mut value = UntypedValue::default();
     let set = |it: &mut Causal<Field>| _ = update(it, |field| field.set(&1));
-    value.edit(replica(1), &mut SyncPeers::default(), set);
+    value.edit(replica(1), &mut EditState::default(), set);
     value
 }
 

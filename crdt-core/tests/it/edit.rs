@@ -6,10 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crdt_core::kernel::{DotStore, Transaction, Value};
 use crdt_core::{
     Causal, Context, CountedRegister, Crdt, EditError, Limits, LwwRegister, MAX_TOMBSTONES,
-    MissingEvents, MvRegister, Name, OrMap, OrSet, PnCounter, Timestamp,
+    MissingEvents, MvRegister, Name, OrMap, OrSet, Payload, PnCounter, Timestamp,
 };
 
-use crate::support::{copy, empty, kernel_state, merged, replica, update};
+use crate::support::{NOW, copy, empty, kernel_state, merged, replica, update};
 
 type Set = OrSet<String>;
 
@@ -170,6 +170,8 @@ fn exceeding_a_default_limit_rejects_the_whole_update() {
 #[test]
 fn a_payload_that_serde_refuses_fails_the_update() {
     struct Unserializable;
+
+    impl Payload for Unserializable {}
     impl serde::Serialize for Unserializable {
         fn serialize<S: serde::Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
             Err(serde::ser::Error::custom("no"))
@@ -181,10 +183,10 @@ fn a_payload_that_serde_refuses_fails_the_update() {
         }
     }
     let mut map: Causal<OrMap<String, LwwRegister<Unserializable>>> = empty(1);
-    let failed = map.update(|m| m.entry("k").set(&Unserializable));
+    let failed = map.update_at(NOW, |m| m.entry("k").set(&Unserializable));
     assert!(matches!(failed, Err(EditError::Payload(_))));
     let mut register: Causal<MvRegister<Unserializable>> = empty(1);
-    let failed = register.update(|r| r.set(&Unserializable));
+    let failed = register.update_at(NOW, |r| r.set(&Unserializable));
     assert!(matches!(failed, Err(EditError::Payload(_))));
     assert!(map.view().is_empty() && map.context().is_empty());
     assert!(register.view().is_empty() && register.context().is_empty());
@@ -559,9 +561,11 @@ fn writing_bytes_in_parts_equals_writing_them_at_once() {
     let mut parts = Causal::<CountedRegister<Vec<u8>>>::new(id);
     for len in [0, 1, 127, 128, 100_000] {
         let bytes = vec![b'x'; len];
-        whole.update(|r| r.set(&bytes)).unwrap();
+        whole.update_at(NOW, |r| r.set(&bytes)).unwrap();
         let (one, two) = bytes.split_at(len / 3);
-        parts.update(|r| r.set_parts(&[one, &[], two])).unwrap();
+        parts
+            .update_at(NOW, |r| r.set_parts(&[one, &[], two]))
+            .unwrap();
         assert_eq!(parts.view().get(), Ok(Some(bytes)));
         let encoded = |r: &Causal<CountedRegister<Vec<u8>>>| {
             r.view().register().encoded().map(<[u8]>::to_vec)

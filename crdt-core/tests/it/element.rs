@@ -3,10 +3,12 @@
 use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
-use crdt_core::{Element, EncodesAs, MaxRegister, OrSet, Shape, element_enum};
+use crdt_core::{
+    Causal, Element, EncodesAs, MaxRegister, OrSet, PnCounterMap, Shape, element_enum,
+};
 use proptest::prelude::*;
 
-use crate::support::{empty, property, update};
+use crate::support::{empty, property, replica, update};
 
 fn encoded<E: Element>(element: &E) -> Vec<u8> {
     let mut out = Vec::new();
@@ -183,7 +185,7 @@ fn an_enum_is_stored_as_its_shape_name_and_numbers() {
 }
 
 #[test]
-fn an_unknown_variant_is_skipped_but_replicated() {
+fn an_unknown_variant_is_read_in_its_order_and_written_back() {
     element_enum! {
         enum LaterRole: "role" {
             Viewer = 0,
@@ -196,8 +198,11 @@ fn an_unknown_variant_is_skipped_but_replicated() {
 
     let mut earlier = empty::<OrSet<Role>>(2);
     earlier.merge_encoded(&later.encode()).unwrap();
-    assert!(earlier.view().iter().eq([Role::Reader]));
-    assert_eq!((earlier.view().len(), earlier.view().malformed()), (2, 1));
+    let roles = Vec::from_iter(earlier.view().iter());
+    assert!(matches!(roles[..], [Role::Reader, Role::Unrecognized(_)]));
+    assert_eq!((roles[1].number(), earlier.view().malformed()), (7, 0));
+    assert!(roles[0] < roles[1] && roles[1] < Role::Writer);
+    update(&mut earlier, |set| (set.clear(), set.extend(roles)));
 
     let mut third = empty::<OrSet<LaterRole>>(3);
     third.merge_encoded(&earlier.encode()).unwrap();
@@ -238,28 +243,42 @@ element_enum! {
 }
 
 #[test]
-fn an_unknown_maximum_reads_as_empty_and_is_not_overwritten() {
+fn an_unknown_maximum_is_read_and_is_not_overwritten() {
     let mut new = empty::<MaxRegister<Role>>(1);
     update(&mut new, |max| max.raise(&Role::Reader));
     update(&mut new, |max| max.raise(&Role::Writer));
     let mut old = empty::<MaxRegister<FirstRole>>(2);
     old.merge_encoded(&new.encode()).unwrap();
-    assert_eq!(old.view().get(), None);
     update(&mut old, |max| max.raise(&FirstRole::Reader));
-    assert_eq!(old.view().get(), Some(FirstRole::Reader));
+    assert_eq!(old.view().get().map(FirstRole::number), Some(255));
     new.merge_encoded(&old.encode()).unwrap();
     assert_eq!(new.view().get(), Some(Role::Writer));
 }
 
 #[test]
-fn retain_keeps_unknown_variants() {
-    let mut new = empty::<OrSet<Role>>(1);
-    update(&mut new, |set| set.extend([Role::Reader, Role::Writer]));
-    let mut old = empty::<OrSet<FirstRole>>(2);
-    old.merge_encoded(&new.encode()).unwrap();
-    update(&mut old, |set| set.retain(|_| false));
-    new.merge_encoded(&old.encode()).unwrap();
-    assert!(new.view().iter().eq([Role::Writer]));
+fn an_earlier_version_adds_up_the_counters_of_all_variants() {
+    let mut new = empty::<PnCounterMap<Role>>(1);
+    update(&mut new, |map| map.entry(&Role::Reader).add(10));
+    update(&mut new, |map| map.entry(&Role::Writer).add(900));
+    let old = Causal::<PnCounterMap<FirstRole>>::load(&new.save(), replica(2)).unwrap();
+    assert_eq!(old.view().values().map(|it| it.value()).sum::<i128>(), 910);
+}
+
+#[test]
+fn serde_never_turns_an_unrecognized_variant_into_a_known_one() {
+    element_enum! {
+        #[derive(serde::Serialize, serde::Deserialize)]
+        enum Kind: "kind" {
+            Known = 3,
+        }
+    }
+    let unknown = Kind::decode(&[7]).unwrap();
+    let json = serde_json::to_string(&[Kind::Known, unknown]).unwrap();
+    assert_eq!(json, r#"["Known",{"Unrecognized":7}]"#);
+    assert!(serde_json::from_str::<[Kind; 2]>(&json).is_err());
+    assert!(serde_json::from_str::<Kind>(r#"{"Unrecognized":3}"#).is_err());
+    assert_eq!(postcard::to_allocvec(&Kind::Known), Ok(vec![0]));
+    assert!(postcard::to_allocvec(&unknown).is_err());
 }
 
 #[test]

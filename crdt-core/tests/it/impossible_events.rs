@@ -3,12 +3,11 @@
 //! The deltas here are well-formed, but describe events that no replica can have created. They use
 //! few ids, numbers and paths, so they contradict each other far more often than damaged bytes do.
 
-use crdt_core::codec::{DecodeError, Writer};
-use crdt_core::kernel::{Cut, CutKey, Cuts, Entry, Run, Tombstone, Unit, Value};
-use crdt_core::{
-    Causal, Context, CountedRegister, Delta, Dot, Name, OrMap, Path, ReplicaId, Shape,
-    VersionVector,
+use crdt_core::kernel::codec::{DecodeError, Writer};
+use crdt_core::kernel::{
+    Cut, CutKey, Cuts, Dot, Entry, Run, Tombstone, Unit, Value, VersionVector,
 };
+use crdt_core::{Causal, Context, CountedRegister, Delta, Name, OrMap, Path, ReplicaId, Shape};
 
 use crate::support::random::{Random, seeds};
 use crate::support::{DeltaParts, empty, replica, update};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crdt_core::codec::Writer;
+use crdt_core::kernel::codec::Writer;
 use crdt_core::kernel::{
-    DotStore, EditError, Entry, EntryRef, NextPart, StoreParts, Transaction, Unit, Value,
+    Dot, DotStore, EditError, Entry, EntryRef, NextPart, StoreParts, Transaction, Unit, Value,
 };
 use crdt_core::limits::MAX_CUT_NAMES;
-use crdt_core::{Causal, Dot, Limits, MAX_SEQ, Name, OrMap, OrSet, Path, PnCounter, Timestamp};
+use crdt_core::{Causal, Limits, MAX_SEQ, Name, OrMap, OrSet, Path, PnCounter, Timestamp};
 use proptest::prelude::*;
 
 use crate::support::{copy, empty, kernel_state, property, replica, store_of, update};
@@ -237,23 +237,22 @@ fn encoding_in_parts_of_weight_zero_keeps_every_key() {
 }
 
 mod slow {
+    use crdt_core::Delta;
     use crdt_core::kernel::MAX_ITEMS;
-    use crdt_core::{Context, Delta};
 
     use super::*;
 
     #[test]
     fn a_delta_knows_when_it_is_too_large_to_load() {
         let mut set = empty::<OrSet<u32>>(1);
+        update(&mut set, |set| set.insert(&(u32::MAX - 1)));
+        let known = set.context().clone();
         // The tombstone takes the place of its element.
         update(&mut set, |set| {
             (0..MAX_ITEMS as u32).for_each(|n| _ = set.insert(&n));
             set.remove(&7);
         });
-        let all = |set: &Causal<_>| {
-            set.delta_since(&Context::new())
-                .expect("nothing is collected")
-        };
+        let all = |set: &Causal<_>| set.delta_since(&known).expect("nothing is collected");
         assert!(!all(&set).is_too_large());
 
         update(&mut set, |set| set.insert(&u32::MAX));
@@ -263,7 +262,7 @@ mod slow {
         assert!(error.to_string().contains("whole value"), "{error}");
         let mut other = empty::<OrSet<u32>>(2);
         assert_eq!(other.merge_encoded(&set.encode()), Ok(()));
-        assert_eq!(other.view().len(), MAX_ITEMS);
+        assert_eq!(other.view().len(), MAX_ITEMS + 1);
     }
 
     #[test]

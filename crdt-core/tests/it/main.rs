@@ -20,13 +20,17 @@ mod large;
 mod leaf;
 mod list;
 mod list_sections;
+mod movable_list;
 mod nesting;
 mod partial_syncs;
+mod plain;
 mod public_paths;
+mod removed_names;
 mod reverse;
 mod seals;
 mod serialization;
 mod situations;
+mod states;
 #[allow(
     dead_code,
     unused_imports,
@@ -36,5 +40,6 @@ mod situations;
 #[path = "../support/mod.rs"]
 mod support;
 mod sync;
+mod timestamps;
 mod traps;
 mod updates;

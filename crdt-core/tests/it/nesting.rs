@@ -3,16 +3,20 @@
 use std::fmt;
 
 use crdt_core::{
-    Causal, Crdt, EditError, LwwRegister, MAX_NESTING, MvRegister, Payload, PayloadError,
+    Binary, Causal, Crdt, EditError, LwwRegister, MAX_NESTING, MvRegister, Payload, PayloadError,
     ReplicaId, check_payload,
 };
 use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::support::NOW;
+
 /// A recursive payload. Each link adds two nesting levels: the struct and its `Option`.
 #[derive(Serialize, Deserialize, Debug, PartialEq, Default)]
 struct Chain(Option<Box<Self>>);
+
+impl Payload for Chain {}
 
 impl Chain {
     fn of(links: usize) -> Self {
@@ -35,6 +39,8 @@ const DEEP: usize = 100_000;
 
 /// A flat payload with the same encoding as a `Chain` of `DEEP` links.
 struct Flat;
+
+impl Payload for Flat {}
 
 impl Serialize for Flat {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -79,12 +85,13 @@ fn on_a_thread(run: impl FnOnce() + Send + 'static) {
 fn payloads_can_nest_up_to_the_limit() {
     on_a_thread(|| {
         let mut at = register::<Chain>(1);
-        at.update(|r| r.set(&Chain::of(MAX_NESTING / 2))).unwrap();
+        at.update_at(NOW, |r| r.set(&Chain::of(MAX_NESTING / 2)))
+            .unwrap();
         assert_eq!(at.view().get(), Ok(Some(Chain::of(MAX_NESTING / 2))));
         // Wrapping the chain in a tuple adds one level.
         let deeper = (Chain::of(MAX_NESTING / 2),);
         assert_eq!(check_payload(&deeper), Err(PayloadError::TooDeep));
-        let refused = at.update(|r| r.set(&Chain::of(DEEP))).map(drop);
+        let refused = at.update_at(NOW, |r| r.set(&Chain::of(DEEP))).map(drop);
         assert_eq!(refused, Err(EditError::Payload(PayloadError::TooDeep)));
         assert_eq!(at.view().get(), Ok(Some(Chain::of(MAX_NESTING / 2))));
     });
@@ -100,7 +107,7 @@ fn sibling_values_do_not_add_to_the_nesting_depth() {
 fn decoding_rejects_excessive_nesting_from_a_peer() {
     on_a_thread(|| {
         let mut peer = register::<Flat>(1);
-        peer.update(|r| r.set(&Flat)).unwrap();
+        peer.update_at(NOW, |r| r.set(&Flat)).unwrap();
         let here = Causal::<LwwRegister<Chain>>::load(&peer.encode(), ReplicaId::new(2, 1));
         assert_eq!(here.unwrap().view().get(), Err(PayloadError::TooDeep));
     });
@@ -112,6 +119,8 @@ enum Untagged {
     Text(String),
 }
 
+impl Payload for Untagged {}
+
 #[derive(Serialize, Deserialize)]
 struct Skips {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,9 +128,11 @@ struct Skips {
     text: String,
 }
 
+impl Payload for Skips {}
+
 fn refused<T: Crdt>(write: impl FnOnce(&mut T::Edit<'_>)) -> PayloadError {
     let mut at = Causal::<T>::new(ReplicaId::new(1, 1));
-    match at.update(write).map(drop) {
+    match at.update_at(NOW, write).map(drop) {
         Err(EditError::Payload(error)) => error,
         other => panic!("expected a rejection, got {other:?}"),
     }
@@ -137,7 +148,7 @@ fn undecodable_payloads_are_rejected_at_any_size() {
         let skips = Skips { nick: None, text };
         let errors = [
             refused::<LwwRegister<Untagged>>(|r| r.set(&untagged)),
-            refused::<MvRegister<serde_json::Value>>(|r| r.set(&json)),
+            refused::<MvRegister<Binary<serde_json::Value>>>(|r| r.set(&Binary(json))),
             refused::<LwwRegister<Skips>>(|r| r.set(&skips)),
         ];
         for error in errors {
@@ -156,14 +167,18 @@ fn a_type_that_has_changed_is_named_as_the_likely_cause() {
     struct Was {
         name: String,
     }
+
+    impl Payload for Was {}
     #[derive(Serialize, Deserialize, Debug)]
     struct Now {
         name: String,
         mail: String,
     }
+
+    impl Payload for Now {}
     let mut was = register::<Was>(1);
     let name = "Ann".to_owned();
-    was.update(|r| r.set(&Was { name })).unwrap();
+    was.update_at(NOW, |r| r.set(&Was { name })).unwrap();
     let now = Causal::<LwwRegister<Now>>::load(&was.encode(), ReplicaId::new(2, 1)).unwrap();
     let longer = now.view().get().unwrap_err().to_string();
     let shorter = Causal::<LwwRegister<u8>>::load(&was.encode(), ReplicaId::new(2, 1)).unwrap();

@@ -1,7 +1,7 @@
 //! A store that has received only part of a sync claims no more than it has seen.
 
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, Dot};
+use crdt_core::Context;
+use crdt_core::kernel::{Dot, DotStore};
 
 use crate::atomic_groups::{add_at, all_for, path, transact};
 use crate::support::replica;

@@ -7,7 +7,7 @@
 use crdt_core::{
     __Vec, __serde, Ahead, ApplyError, Behind, CachedFieldName, Causal, CausalSnapshot,
     ClockDriftError, Context, CountedRegister, CountedRegisterEdit, CountedRegisterView, CowMap,
-    CowMapIter, Crdt, Delta, Dot, DuplicateReplicaId, DwFlag, DwFlagEdit, DwFlagView, EditError,
+    CowMapIter, Crdt, Delta, DuplicateReplicaId, DwFlag, DwFlagEdit, DwFlagView, EditError,
     Element, EncodesAs, EwFlag, EwFlagEdit, EwFlagView, FileWrite, GCounter, GCounterEdit,
     GCounterMap, GCounterView, GSet, GSetEdit, Group, HybridClock, JSON_TEXT, Joined, JoinedEdit,
     JoinedView, Lattice, Limits, List, ListEdit, ListIter, ListView, LoadError, LwwMap, LwwMapEdit,
@@ -18,7 +18,7 @@ use crdt_core::{
     OrMultiMap, OrSet, OrSetEdit, Path, Payload, PayloadError, PnCounter, PnCounterEdit,
     PnCounterMap, PnCounterView, RecordEdit, RecordView, RemoveWinsSet, RemoveWinsSetEdit,
     RemoveWinsSetIter, RemoveWinsSetView, ReplicaId, Seals, Seqs, SetIter, SetView, Shape,
-    ShapeText, SyncError, TimeSource, Timestamp, TryEditError, Updated, UsedId, VersionVector,
-    WrittenFrom, advice, advise_for_command_line, check_payload, codec, element_enum, holds,
-    kernel, limits, printable, record, rules, unraw,
+    SyncError, TimeSource, Timestamp, TryEditError, Updated, UsedId, WrittenFrom, advice,
+    advise_for_command_line, check_payload, element_enum, holds, kernel, limits, printable, record,
+    rules, unraw,
 };

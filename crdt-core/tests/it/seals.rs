@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::kernel::{DotStore, EditError, Transaction, Value};
-use crdt_core::{Context, Dot, Limits, Name, ReplicaId, Timestamp};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
+use crdt_core::kernel::{Dot, DotStore, EditError, Transaction, Value};
+use crdt_core::{Context, Limits, Name, ReplicaId, Timestamp};
 use proptest::prelude::*;
 
 use crate::support::property;

@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+use crdt_core::kernel::Dot;
 use crdt_core::{
-    Causal, CausalState, Context, Delta, Dot, DuplicateReplicaId, LoadError, MissingEvents, OrSet,
+    Causal, CausalState, Context, Delta, DuplicateReplicaId, LoadError, MissingEvents, OrSet,
     ReplicaId,
 };
 use serde::Serialize;
@@ -44,13 +45,15 @@ fn json_error<T: DeserializeOwned + Debug>(json: &str) -> String {
 #[test]
 fn a_deserialized_delta_has_the_same_effect() {
     let mut ann = numbers(1, &[1, 2, 3]);
-    ann.update(|set| set.remove(&2)).unwrap();
-    let delta = ann.delta_since(&Context::new()).unwrap();
+    let before = ann.state();
+    ann.update(|set| (set.remove(&2), set.insert(&4))).unwrap();
+    let delta = ann.delta_since(before.context()).unwrap();
     for copy in round_trips(&delta) {
         assert_eq!(copy.encode(), delta.encode());
         let mut bob = empty::<Numbers>(2);
+        bob.merge_state(&before).unwrap();
         bob.apply(&copy).unwrap();
-        assert!(bob.view().iter().eq([1, 3]));
+        assert!(bob.view().iter().eq([1, 3, 4]));
         assert_eq!(bob.context(), ann.context());
     }
 }

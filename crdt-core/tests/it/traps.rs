@@ -7,20 +7,20 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crdt_core::{
-    Causal, Crdt, Delta, DuplicateReplicaId, EditError, GCounterMap, GSet, Joined, Lattice,
+    Binary, Causal, Crdt, Delta, DuplicateReplicaId, EditError, GCounterMap, GSet, Joined, Lattice,
     LoadError, LwwMap, LwwRegister, MvRegister, OrMap, OrSet, OrSetEdit, Payload, PayloadError,
     PnCounter, Shape, WrittenFrom, check_payload, record,
 };
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::support::{empty, replica, update};
+use crate::support::{NOW, empty, replica, update};
 
 /// Asserts that both registers and `LwwMap` reject `value` with the same error and write nothing.
 /// Returns that error.
 fn refused<V: Payload>(value: &V) -> PayloadError {
     fn by<T: Crdt>(write: impl FnOnce(&mut T::Edit<'_>)) -> PayloadError {
         let mut at = empty::<T>(1);
-        let Err(EditError::Payload(error)) = at.update(write) else {
+        let Err(EditError::Payload(error)) = at.update_at(NOW, write) else {
             panic!("the payload was not refused");
         };
         assert_eq!(at.encode(), empty::<T>(1).encode());
@@ -40,6 +40,8 @@ struct Skips {
     age: u8,
 }
 
+impl Payload for Skips {}
+
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum Untagged {
@@ -47,17 +49,23 @@ enum Untagged {
     Text(String),
 }
 
+impl Payload for Untagged {}
+
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind")]
 enum InternallyTagged {
     Number { n: u64 },
 }
 
+impl Payload for InternallyTagged {}
+
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", content = "of")]
 enum AdjacentlyTagged {
     Number(u64),
 }
+
+impl Payload for AdjacentlyTagged {}
 
 #[derive(Serialize, Deserialize)]
 struct Flattens {
@@ -66,11 +74,15 @@ struct Flattens {
     rest: BTreeMap<String, u8>,
 }
 
+impl Payload for Flattens {}
+
 #[derive(Serialize, Deserialize)]
 struct OneSided {
     #[serde(serialize_with = "doubled")]
     n: u8,
 }
+
+impl Payload for OneSided {}
 
 fn doubled<S: Serializer>(n: &u8, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_u8(n * 2)
@@ -83,7 +95,7 @@ fn types_that_need_field_names_are_rejected_on_write() {
     assert!(unreadable(refused(&Untagged::Text("a".to_owned()))));
     assert!(unreadable(refused(&InternallyTagged::Number { n: 1 })));
     assert!(unreadable(refused(&AdjacentlyTagged::Number(1))));
-    assert!(unreadable(refused(&serde_json::json!({"a": 1}))));
+    assert!(unreadable(refused(&Binary(serde_json::json!({"a": 1})))));
     let rest = BTreeMap::from([("a".to_owned(), 1)]);
     let flattens = Flattens { age: 7, rest };
     assert!(matches!(refused(&flattens), PayloadError::Postcard(_)));
@@ -115,6 +127,8 @@ fn a_skipped_field_that_would_be_filled_from_the_next_is_rejected() {
         muted: bool,
         mails: Option<bool>,
     }
+
+    impl Payload for Settings {}
     #[derive(Serialize, Deserialize)]
     enum Versioned {
         V1 {
@@ -123,6 +137,8 @@ fn a_skipped_field_that_would_be_filled_from_the_next_is_rejected() {
             mails: Option<bool>,
         },
     }
+
+    impl Payload for Versioned {}
     let (muted, mails) = (false, Some(false));
     let said = refused(&Settings { muted, mails }).to_string();
     assert!(said.contains("`muted`") && said.contains("Json"), "{said}");
@@ -146,6 +162,8 @@ fn a_skipped_tuple_field_that_is_filled_from_the_next_goes_unnoticed() {
         #[serde(skip_serializing_if = "is_false")] bool,
         Option<bool>,
     );
+
+    impl Payload for Pair {}
     assert_eq!(check_payload(&Pair(false, Some(false))), Ok(()));
 }
 
@@ -159,6 +177,8 @@ fn a_skipped_field_that_is_never_deserialized_is_accepted() {
         _uses: u8,
         mails: Option<bool>,
     }
+
+    impl Payload for Cached {}
     let value = || Cached {
         is_dirty: false,
         _uses: 3,
@@ -177,6 +197,8 @@ fn harmless_serde_attributes_are_accepted() {
         #[serde(skip)]
         _cached: u64,
     }
+
+    impl Payload for Harmless {}
     let (number, _cached) = (1, 9);
     let value = Harmless { number, _cached };
     assert_eq!(check_payload(&value), Ok(()));
@@ -223,13 +245,15 @@ fn borrowed_forms_encode_like_their_owned_types() {
 fn a_borrowed_form_with_other_bytes_is_rejected() {
     #[derive(Serialize, Deserialize)]
     struct Name(String);
+
+    impl Payload for Name {}
     impl WrittenFrom<u64> for Name {
         fn write_from<S: Serializer>(form: &u64, serializer: S) -> Result<S::Ok, S::Error> {
             form.serialize(serializer)
         }
     }
     let mut at = empty::<LwwRegister<Name>>(1);
-    let error = at.update(|r| r.set(&5)).map(drop);
+    let error = at.update_at(NOW, |r| r.set(&5)).map(drop);
     let Err(EditError::Payload(PayloadError::Unreadable(_))) = error else {
         panic!("expected a rejection, got {error:?}");
     };
@@ -271,21 +295,24 @@ fn floats_including_nan_are_valid_payloads() {
 
 #[test]
 fn hash_maps_are_rejected_where_values_are_compared_by_bytes() {
-    let squares: HashMap<u32, u32> = (0..200).map(|n| (n, n * n)).collect();
+    let squares: Binary<HashMap<u32, u32>> = Binary((0..200).map(|n| (n, n * n)).collect());
     let set: HashSet<u32> = (0..200).collect();
     let no_fixed_order = |error| error == Err(EditError::Payload(PayloadError::NoFixedOrder));
-    let mut mv = empty::<MvRegister<HashMap<u32, u32>>>(1);
+    let mut mv = empty::<MvRegister<Binary<HashMap<u32, u32>>>>(1);
     assert!(no_fixed_order(mv.update(|r| r.set(&squares)).map(drop)));
     assert!(mv.view().is_empty());
-    assert_eq!(check_payload(&set), Err(PayloadError::NoFixedOrder));
+    assert_eq!(
+        check_payload(&Binary(set.clone())),
+        Err(PayloadError::NoFixedOrder)
+    );
     assert_eq!(
         check_payload(&vec![(1u8, squares.clone())]),
         Err(PayloadError::NoFixedOrder)
     );
-    let sorted: BTreeMap<u32, u32> = squares.clone().into_iter().collect();
+    let sorted: BTreeMap<u32, u32> = squares.0.clone().into_iter().collect();
     assert_eq!(check_payload(&sorted), Ok(()));
     // Other types pick a winner by timestamp and replica, and need no deterministic encoding.
-    let mut lww = empty::<LwwRegister<HashMap<u32, u32>>>(1);
+    let mut lww = empty::<LwwRegister<Binary<HashMap<u32, u32>>>>(1);
     update(&mut lww, |r| r.set(&squares));
     assert_eq!(lww.view().get(), Ok(Some(squares)));
     let mut joined = empty::<Joined<Seen>>(1);
@@ -296,6 +323,8 @@ fn hash_maps_are_rejected_where_values_are_compared_by_bytes() {
 /// A lattice that contains a `HashSet`.
 #[derive(Default, Serialize, Deserialize)]
 struct Seen(HashSet<u32>);
+
+impl Payload for Seen {}
 
 impl Lattice for Seen {
     const NAME: &'static str = "seen";
@@ -310,6 +339,8 @@ struct Person {
     name: String,
     age: u8,
 }
+
+impl Payload for Person {}
 
 /// Writes a value of type `Was` and reads it back as a `Now`.
 fn reread<Was: Payload, Now: Payload>(written: &Was) -> Result<Option<Now>, PayloadError> {
@@ -328,17 +359,23 @@ fn reading_an_evolved_struct_or_enum_fails() {
         age: u8,
         mail: String,
     }
+
+    impl Payload for WithMail {}
     #[derive(Serialize, Deserialize, Debug, PartialEq)]
     enum Two {
         A,
         B,
     }
+
+    impl Payload for Two {}
     #[derive(Serialize, Deserialize, Debug, PartialEq)]
     enum Three {
         A,
         B,
         C(u8),
     }
+
+    impl Payload for Three {}
     let (name, age) = ("Ann".to_owned(), 7);
     let old = Person {
         name: name.clone(),
@@ -367,11 +404,15 @@ fn a_struct_whose_bytes_fit_both_versions_is_misread() {
         width: u8,
         height: u8,
     }
+
+    impl Payload for Was {}
     #[derive(Serialize, Deserialize, Debug, PartialEq)]
     struct Now {
         height: u8,
         width: u8,
     }
+
+    impl Payload for Now {}
     let (width, height) = (1, 2);
     let now = reread::<_, Now>(&Was { width, height });
     let (width, height) = (height, width);
@@ -714,7 +755,7 @@ fn values_with_unrelated_histories_can_be_merged() {
 #[test]
 fn a_damaged_delta_cannot_make_a_value_unloadable() {
     let encoded = |context: &crdt_core::Context| {
-        let mut w = crdt_core::codec::Writer::new();
+        let mut w = crdt_core::kernel::codec::Writer::new();
         context.encode(&mut w);
         w.finish()
     };

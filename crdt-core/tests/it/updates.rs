@@ -1,8 +1,8 @@
 //! Clearing registers, changing many elements at once, and fallible updates.
 
 use crdt_core::{
-    CountedRegister, DwFlag, EwFlag, GSet, LwwRegister, MvRegister, OrMap, OrSet, RemoveWinsSet,
-    Timestamp, TryEditError,
+    CountedRegister, DwFlag, EwFlag, GSet, LwwRegister, MvRegister, OrMap, OrSet, Payload,
+    RemoveWinsSet, Timestamp, TryEditError,
 };
 use serde::{Deserialize, Serialize};
 
@@ -110,6 +110,8 @@ fn a_successful_try_update_returns_its_value_and_delta() {
     /// Lacks `Debug`, which printing the result must not need.
     #[derive(Serialize, Deserialize)]
     struct Secret(u8);
+
+    impl Payload for Secret {}
 
     let [mut a, mut b] = [1, 2].map(empty::<LwwRegister<Secret>>);
     let time = Timestamp::from_millis(10);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crdt_core::kernel::{ChangeObserver, Comparison, DotStore, Entry, EntryRef};
-use crdt_core::{Context, Dot, Name, Path};
+use crdt_core::kernel::{ChangeObserver, Comparison, Dot, DotStore, Entry, EntryRef};
+use crdt_core::{Context, Name, Path};
 
 /// Returns the comparison that `to` would receive from `from` during reconciliation, ready to
 /// commit.

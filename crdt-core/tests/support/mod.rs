@@ -12,9 +12,9 @@ pub(crate) mod world;
 use std::any::Any;
 use std::fmt::Debug;
 
-use crdt_core::codec::{Reader, Writer};
-use crdt_core::kernel::{DotStore, Entry, Unit};
-use crdt_core::{Causal, Context, Crdt, Limits, Path, ReplicaId, Updated, VersionVector};
+use crdt_core::kernel::codec::{Reader, Writer};
+use crdt_core::kernel::{DotStore, Entry, Unit, VersionVector};
+use crdt_core::{Causal, Context, Crdt, Limits, Path, ReplicaId, Timestamp, Updated};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
 
@@ -28,12 +28,15 @@ pub(crate) fn empty<T: Crdt>(n: u64) -> Causal<T> {
     Causal::new(replica(n))
 }
 
+/// The time of the writes whose order does not matter to a test.
+pub(crate) const NOW: Timestamp = Timestamp::from_bits(1);
+
 /// Performs an update that is expected to succeed.
 pub(crate) fn update<T: Crdt, R: Debug>(
     at: &mut Causal<T>,
     change: impl FnOnce(&mut T::Edit<'_>) -> R,
 ) -> Updated<R, T> {
-    at.update(change).expect("within the limits")
+    at.update_at(NOW, change).expect("within the limits")
 }
 
 /// Returns a replica id for a read-only copy of a value. This is one of two reserved ids that never

@@ -11,7 +11,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use crdt_core::{Context, Dot, ReplicaId};
+use crdt_core::kernel::Dot;
+use crdt_core::{Context, ReplicaId};
 
 /// The path that an event applies to: keys and elements from the root down.
 pub(crate) type Place = Vec<String>;

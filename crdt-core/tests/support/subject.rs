@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use crdt_core::{
     CountedRegister, Crdt, DwFlag, EwFlag, GCounter, GSet, Joined, Lattice, LwwMap, LwwRegister,
-    MaxRegister, MinRegister, MvRegister, OrMap, OrSet, PnCounter, RemoveWinsSet, SetView,
+    MaxRegister, MinRegister, MvRegister, OrMap, OrSet, Payload, PnCounter, RemoveWinsSet, SetView,
 };
 use proptest::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -708,6 +708,8 @@ impl Subject for MinRegister<u8> {
 /// A set of eight bits, whose join is the union.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Bits(pub(crate) u8);
+
+impl Payload for Bits {}
 
 impl Lattice for Bits {
     const NAME: &'static str = "bits";

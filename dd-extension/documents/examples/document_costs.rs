@@ -9,12 +9,15 @@ use std::alloc::System;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use crdt_core::{Causal, EwFlag, LwwRegister, OrMap, ReplicaId, record};
+use crdt_core::{Causal, EwFlag, LwwRegister, OrMap, ReplicaId, Timestamp, record};
 use dd_documents::Documents;
 use dd_store::{Store, StoreConfig};
 use dd_testkit::{Rng, TestCluster};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use tokio::time::sleep;
+
+/// The time of all edits, none of which conflict.
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 #[global_allocator]
 static HEAP: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -76,7 +79,7 @@ impl Workload {
             Stamp::Shared => 0,
             Stamp::PerTask => task,
         };
-        device.update(|tasks| tasks.entry(&stamped).changed().set(&n))?;
+        device.update_at(NOW, |tasks| tasks.entry(&stamped).changed().set(&n))?;
         Ok(())
     }
 }
@@ -118,7 +121,7 @@ fn open(store: &Store, cache_size: usize) -> Documents<Tasks> {
 
 fn set_title(device: &mut Causal<Tasks>, task: u64, n: u64) -> Result {
     let title = format!("Task number {n:020}");
-    device.update(|tasks| tasks.entry(&task).title().set(&title))?;
+    device.update_at(NOW, |tasks| tasks.entry(&task).title().set(&title))?;
     Ok(())
 }
 
@@ -126,7 +129,7 @@ fn document(workload: Workload, rng: &mut Rng) -> Result<Causal<Tasks>> {
     let mut tasks = Causal::<Tasks>::new(ReplicaId::new(rng.next_u64(), 0));
     for task in 0..workload.tasks {
         set_title(&mut tasks, task, rng.next_u64())?;
-        tasks.update(|tasks| {
+        tasks.update_at(NOW, |tasks| {
             tasks.entry(&task).due().set(&20_000);
             tasks.entry(&task).done().enable();
         })?;

@@ -25,6 +25,13 @@ pub enum DocumentError {
          the user, and stop syncing it"
     )]
     Deleted,
+    /// The device's copy has synced with another document, which this one has not
+    /// [adopted](crate::Documents::adopt).
+    #[error(
+        "this copy belongs to another document: keep it for the user, and sync an empty one with \
+         this name. If the document has moved to this name, call `Documents::adopt`"
+    )]
+    OtherDocument,
     /// The key holds a document of another type, or a value that is not a document.
     #[error("the key holds {stored}, not a document of the type {requested}: use another prefix")]
     OtherType {
@@ -36,7 +43,7 @@ pub enum DocumentError {
     /// The record with the document's whole value is damaged, or from a later version.
     #[error(
         "the stored document can't be read ({0}): upgrade this node if others are newer. \
-         Otherwise restore the key from a backup, or sync the devices to a new name"
+         Otherwise restore the key from a backup, or sync the devices to a new name that adopts it"
     )]
     Unreadable(#[source] LoadError),
     /// A request or a saved value is damaged, has another type, or reuses a replica ID.
@@ -97,6 +104,7 @@ impl DocumentError {
         match self {
             Self::NotReady => ErrorKind::Unavailable,
             Self::Deleted
+            | Self::OtherDocument
             | Self::Invalid(_)
             | Self::RequestTooLarge { .. }
             | Self::TooLarge { .. }

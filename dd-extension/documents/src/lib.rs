@@ -16,6 +16,7 @@
 // * `cache` keeps the working copies, and `reports` their problems.
 // * `working_copy` follows the records of one document, and turns a change into a new one.
 // * `limits` decides what a request may add, and `merged` computes a value from records.
+// * `marks` recognizes the copies of other documents.
 // * `stored` reads and writes a document's key, and `record` is the format.
 
 mod cache;
@@ -24,6 +25,7 @@ mod error;
 mod janitor;
 mod large_requests;
 mod limits;
+mod marks;
 mod merged;
 mod record;
 mod reports;
@@ -35,7 +37,7 @@ mod working_copy;
 
 pub use documents::{Documents, ReadOnlyResponse};
 pub use error::{DocumentError, MAX_UNMERGED_RECORDS, Unmerged};
-pub use limits::DocumentSize;
+pub use limits::{DEFAULT_MAX_SIZE, DocumentSize};
 pub use subscription::DocumentSubscription;
 
 const LOG_TARGET: &str = "dd_extension::documents";

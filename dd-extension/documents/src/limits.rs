@@ -12,6 +12,9 @@ use crdt_core::kernel::{Allowance, Expansion, UntypedValue};
 
 use crate::error::DocumentError;
 
+/// The [size limit](crate::Documents::with_max_size) in bytes, unless the service sets another.
+/// Refusing a request to such a document can take a few hundred MB of memory.
+pub const DEFAULT_MAX_SIZE: usize = 16 << 20;
 /// How many times the size of the largest document a request may have. The changes of a long
 /// absence are encoded less compactly than a whole value, and a saved file has records too.
 const REQUEST_FACTOR: usize = 2;

@@ -15,8 +15,8 @@
 //! encodes the whole value and the delta. Later versions must keep the three kinds, and the places
 //! of the version and checksum.
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::{Element, LoadError, LwwMap, LwwRegisterView};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
+use crdt_core::{Element, LoadError, LwwMap, LwwRegisterView, Payload};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -83,6 +83,8 @@ impl Element for RecordName {
 
 /// An encoded record. Serde would copy a plain `Vec<u8>` byte by byte, under the store's lock.
 pub(crate) struct RecordBytes(pub(crate) Vec<u8>);
+
+impl Payload for RecordBytes {}
 
 impl Serialize for RecordBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -81,7 +81,7 @@ impl Reader {
     pub(crate) async fn read(&mut self) -> Result<UntypedValue, DocumentError> {
         let Self { shared, state } = self;
         let first = state.borrow_and_update().begun + 1;
-        let current = shared.all.untyped.store.get(&shared.key)?;
+        let current = shared.all.untyped.records(&shared.key)?;
         loop {
             let is_alone = shared.state.receiver_count() == 1;
             let (mut result, mut to_begin) = (None, None);

@@ -28,24 +28,18 @@ impl Stored<'_> {
         // A node that has resumed from its disk would ask devices for edits that its peers have.
         // Check that first, because it could become ready just after the read.
         let was_ready = self.store.is_ready();
-        let records = self.store.get(self.key)?;
-        if !was_ready {
-            return Err(DocumentError::NotReady);
+        let records = match self.store.get(self.key) {
+            Ok(_) | Err(StoreError::OtherType { .. }) if !was_ready => Err(DocumentError::NotReady),
+            Err(StoreError::OtherType { stored }) => Err(DocumentError::OtherType {
+                stored: stored.to_string(),
+                requested: self.shape.to_string(),
+            }),
+            records => Ok(records?),
+        }?;
+        match records.view().contains_key(&RecordName::MARKER) {
+            true => Err(DocumentError::Deleted),
+            false => Ok(records),
         }
-        if records.view().contains_key(&RecordName::MARKER) {
-            return Err(DocumentError::Deleted);
-        }
-        if !records.exists() {
-            // The first record may have arrived since.
-            let mut shapes = self.store.shapes(self.key.as_str())?.into_iter();
-            if let Some(other) = shapes.find(|shape| *shape != Shape::of::<Records>()) {
-                return Err(DocumentError::OtherType {
-                    stored: other.to_string(),
-                    requested: self.shape.to_string(),
-                });
-            }
-        }
-        Ok(records)
     }
 
     pub(crate) fn write(self, write: &Write) -> Result<(), DocumentError> {

@@ -5,14 +5,15 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crdt_core::kernel::{SyncPeers, UntypedValue};
-use crdt_core::{Causal, Crdt, Shape};
+use crdt_core::kernel::UntypedValue;
+use crdt_core::{Causal, Context, Crdt, Shape};
 use dd_store::{Key, Keys, Snapshot, Store, StoreError};
 
 use crate::LOG_TARGET;
 use crate::cache::{Cache, Slot};
 use crate::error::{DocumentError, Unmerged};
 use crate::limits::Limits;
+use crate::marks;
 use crate::record::Records;
 use crate::reports::Reports;
 use crate::stored::{Stored, Upkeep, Write};
@@ -71,6 +72,11 @@ impl UntypedDocuments {
         }
     }
 
+    /// Returns the records of the document at `key`.
+    pub(crate) fn records(&self, key: &Key<Records>) -> Result<Snapshot<Records>, DocumentError> {
+        self.stored(key).read()
+    }
+
     /// Fails if the document at `key` can't be read, or inside a closure of the store or of an update.
     /// Waiting for another call could deadlock there.
     pub(crate) fn check_may_wait(&self, key: &Key<Records>) -> Result<(), DocumentError> {
@@ -90,7 +96,7 @@ impl UntypedDocuments {
         self.check_may_wait(key)?;
         let (stored, open) = (self.stored(key), OpenSlot::new(self, key.as_str()));
         let mut copy = open.slot.write();
-        let current = copy.catch_up(&stored.read()?, &self.shape);
+        let current = copy.catch_up(key.as_str(), &stored.read()?, &self.shape);
         let current = current.inspect_err(|error| {
             if let DocumentError::Unreadable(cause) = error {
                 let finding = format!("an unreadable whole value ({cause})");
@@ -164,15 +170,33 @@ impl Document<'_> {
     /// Runs `call` on a draft of the document. [`commit`](Self::commit) keeps its changes.
     pub(crate) fn edit<T: Crdt, R>(&mut self, call: impl FnOnce(&mut Causal<T>) -> R) -> R {
         let replica = self.current.author.replica;
-        self.draft.edit(replica, self.current.peers, call)
+        self.draft.edit(replica, self.current.state, call)
     }
 
     /// Writes the changes of the draft to the store, if they are within `limits`.
     pub(crate) fn commit(&mut self, limits: Limits) -> Result<(), DocumentError> {
+        // The response to a document's first edit must already mark its device.
+        marks::mark(&mut self.draft, self.stored.key.as_str());
         limits.check_draft(&self.current.merged.value, &mut self.draft)?;
         let (shape, max) = (&self.untyped.shape, self.untyped.max_record);
         let write = self.current.write_for(&mut self.draft, shape, max)?;
         write.map_or(Ok(()), |write| self.write(&write))
+    }
+
+    /// Fails if `sender` is the context of another document's copy.
+    pub(crate) fn check_sender(&self, sender: &Context) -> Result<(), DocumentError> {
+        let stored = self.current.merged.value.context();
+        marks::check(sender, stored, self.key().as_str())
+    }
+
+    /// Lets the draft accept the copies of the document at `old_key`.
+    pub(crate) fn adopt(&mut self, old_key: &str) {
+        marks::adopt(&mut self.draft, self.stored.key.as_str(), old_key);
+    }
+
+    /// Removes the marks that an import has brought into the draft.
+    pub(crate) fn remove_new_marks(&mut self) {
+        marks::remove_marks(&mut self.draft, self.current.merged.value.context());
     }
 
     /// Replaces the records with the value, without the tombstones that it does not need.
@@ -215,11 +239,11 @@ impl Document<'_> {
         &self.draft
     }
 
-    /// Saves the value without its peers, whose names are not part of the document.
-    pub(crate) fn save<T: Crdt>(&mut self) -> Vec<u8> {
-        let (replica, peers) = (self.current.author.replica, &mut SyncPeers::default());
-        self.draft
-            .edit(replica, peers, |value: &mut Causal<T>| value.save())
+    /// Encodes the value without its marks, and without removed keys and elements.
+    pub(crate) fn save(&self) -> Vec<u8> {
+        let mut value = self.draft.clone();
+        marks::remove_marks(&mut value, &Context::new());
+        value.export(&self.untyped.shape)
     }
 
     pub(crate) fn unmerged(&self) -> Unmerged {

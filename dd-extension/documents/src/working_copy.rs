@@ -4,13 +4,14 @@
 //! store, like those of other nodes. The copy can therefore never confirm an edit that the store
 //! has refused.
 
-use crdt_core::codec::DecodeError;
-use crdt_core::kernel::{SyncPeers, UntypedValue, ValueChange};
+use crdt_core::kernel::codec::DecodeError;
+use crdt_core::kernel::{EditState, UntypedValue, ValueChange};
 use crdt_core::{ReplicaId, Shape, holds};
 use dd_store::Snapshot;
 
 use crate::error::{DocumentError, MAX_UNMERGED_RECORDS};
 use crate::limits::is_removal;
+use crate::marks;
 use crate::merged::{Merged, RECORD_OVERHEAD};
 use crate::record::{Changes, RecordId, Records, Whole};
 use crate::stored::Write;
@@ -59,7 +60,7 @@ impl Author {
 #[derive(Default)]
 pub(crate) struct WorkingCopy {
     pub(crate) author: Option<Author>,
-    peers: SyncPeers,
+    state: EditState,
     current: Option<Merged>,
     /// Earlier states, from the newest to the oldest, from which we can merge a late record in its
     /// turn without loading everything.
@@ -68,9 +69,10 @@ pub(crate) struct WorkingCopy {
 
 /// A working copy that has merged the latest records.
 pub(crate) struct Current<'a> {
+    key: &'a str,
     pub(crate) merged: &'a Merged,
     pub(crate) author: &'a mut Author,
-    pub(crate) peers: &'a mut SyncPeers,
+    pub(crate) state: &'a mut EditState,
 }
 
 impl WorkingCopy {
@@ -82,12 +84,13 @@ impl WorkingCopy {
         }
     }
 
-    /// Brings the copy up to date with the `records` of a document of the type `shape`.
-    pub(crate) fn catch_up(
-        &mut self,
+    /// Brings the copy up to date with the `records` of the document of the type `shape` at `key`.
+    pub(crate) fn catch_up<'a>(
+        &'a mut self,
+        key: &'a str,
         records: &Snapshot<Records>,
         shape: &Shape,
-    ) -> Result<Current<'_>, DocumentError> {
+    ) -> Result<Current<'a>, DocumentError> {
         let earlier = self.current.as_ref().map(|it| it.value.arrival_order());
         let states = self.current.take().into_iter();
         let mut states = states.chain(self.checkpoints.iter().cloned());
@@ -109,10 +112,11 @@ impl WorkingCopy {
         let author = match self.author.take().filter(can_continue) {
             Some(author) => author,
             None => {
-                self.peers = SyncPeers::default();
+                self.state = EditState::default();
                 Author::new()?
             }
         };
+        marks::mark(&mut merged.value, key);
         merged.value.collect_excess(author.replica);
 
         let count = merged.sizes.change_count;
@@ -122,18 +126,19 @@ impl WorkingCopy {
             self.checkpoints.insert(0, merged.clone());
         }
         Ok(Current {
+            key,
             merged: self.current.insert(merged),
             author: self.author.insert(author),
-            peers: &mut self.peers,
+            state: &mut self.state,
         })
     }
 
     /// Estimates the heap size.
     pub(crate) fn heap_bytes(&self) -> usize {
         let Some(current) = &self.current else {
-            return self.peers.heap_bytes();
+            return self.state.heap_bytes();
         };
-        let mut bytes = self.peers.heap_bytes() + current.heap_bytes();
+        let mut bytes = self.state.heap_bytes() + current.heap_bytes();
         let mut later = current;
         // A checkpoint shares its tree with the next state, apart from what has changed since.
         for state in &self.checkpoints {
@@ -227,7 +232,7 @@ impl Current<'_> {
         shape: &Shape,
         max: usize,
     ) -> Result<Write, DocumentError> {
-        let value = draft.encode();
+        let value = marks::unmarked(draft, self.key).encode();
         let whole = Whole {
             shape: shape.name(),
             includes: self.merged.latest(),

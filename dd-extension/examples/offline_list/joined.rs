@@ -1,7 +1,7 @@
 //! Moves a list into a document from a `Joined` value, in which a service can also keep it whole.
 
 use dd_extension::documents::Documents;
-use dd_extension::types::{Causal, Joined, Lattice, ReplicaId};
+use dd_extension::types::{Causal, Joined, Lattice, Payload, ReplicaId};
 use dd_extension::{Error, Key, Store};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -37,6 +37,8 @@ pub(crate) async fn import(
 pub(crate) struct WholeList(
     #[serde(serialize_with = "save", deserialize_with = "load")] pub(crate) Causal<Tasks>,
 );
+
+impl Payload for WholeList {}
 
 impl Lattice for WholeList {
     const NAME: &'static str = "tasks";

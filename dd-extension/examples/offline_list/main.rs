@@ -187,6 +187,7 @@ impl From<DocumentError> for Problem {
     fn from(error: DocumentError) -> Self {
         let status = match error {
             DocumentError::Deleted => StatusCode::GONE,
+            DocumentError::OtherDocument => StatusCode::CONFLICT,
             DocumentError::RequestTooLarge { .. } | DocumentError::TooLarge { .. } => {
                 StatusCode::PAYLOAD_TOO_LARGE
             }
@@ -212,7 +213,7 @@ impl IntoResponse for Problem {
 mod tests {
     use axum::body::{Body, to_bytes};
     use axum::http::Request;
-    use dd_extension::types::{Lattice, ReplicaId};
+    use dd_extension::types::{Lattice, ReplicaId, Timestamp};
     use dd_testkit::TestCluster;
     use tower::ServiceExt;
 
@@ -224,7 +225,7 @@ mod tests {
     fn list(replica: u64, tasks: &[&str]) -> Result<Causal<Tasks>> {
         let mut list = Causal::<Tasks>::new(ReplicaId::new(replica, 1));
         for task in tasks {
-            list.update(|all| all.insert(*task, &false))?;
+            list.update_at(Timestamp::from_millis(1), |all| all.insert(*task, &false))?;
         }
         Ok(list)
     }

@@ -19,10 +19,10 @@ mod redis;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
-use crdt_core::kernel::{Node, NodeRef, ValueRef};
+use crdt_core::kernel::{Node, NodeRef, ValueRef, movable_items};
 use crdt_core::{
-    CountedRegister, Crdt, DwFlag, Element, EwFlag, GCounter, MaxRegister, MinRegister, OrSet,
-    PnCounter, RemoveWinsSet, Shape, unraw,
+    CountedRegister, Crdt, DwFlag, Element, EwFlag, GCounter, ItemId, MaxRegister, MinRegister,
+    OrSet, PnCounter, RemoveWinsSet, Shape, unraw,
 };
 use serde_json::{Map, Value, json};
 
@@ -180,6 +180,7 @@ impl Renderer {
             ("mv_register" | "joined", _) => self.payloads(node),
             ("lww_map", [key]) => self.map(key, node, Self::newest),
             ("list", []) => self.elements(node),
+            ("movable_list", [of]) => self.items(of, node),
             ("or_map", [key, of]) => self.map(key, node, |show, node| show.value(of, node)),
             ("record", [_]) => self.record(node),
             _ => {
@@ -207,6 +208,18 @@ impl Renderer {
                 break;
             }
             all.push(self.newest(element));
+        }
+        all.into()
+    }
+
+    /// Renders the items of a movable list, whose values have `shape`.
+    fn items(&mut self, shape: &str, node: NodeRef<'_>) -> Value {
+        let (mut all, empty) = (Vec::new(), Node::default());
+        for (_, value) in movable_items(Some(node)) {
+            if !self.admit() {
+                break;
+            }
+            all.push(self.value(shape, value.unwrap_or(empty.as_ref())));
         }
         all.into()
     }
@@ -326,6 +339,7 @@ impl Renderer {
             ("u128", []) => number(u128::decode_part(bytes)?),
             ("bool", []) => bool::decode_part(bytes)?.into(),
             ("char", []) => char::decode_part(bytes)?.to_string().into(),
+            ("item_id", []) => json!(ItemId::decode_part(bytes)?),
             ("ip_addr", []) => IpAddr::decode_part(bytes)?.to_string().into(),
             ("ipv4_addr", []) => Ipv4Addr::decode_part(bytes)?.to_string().into(),
             ("ipv6_addr", []) => Ipv6Addr::decode_part(bytes)?.to_string().into(),

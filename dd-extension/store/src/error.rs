@@ -1,6 +1,6 @@
 //! The errors of reads and updates. Those of other operations are defined beside them.
 
-use crdt_core::PayloadError;
+use crdt_core::{PayloadError, Shape};
 use dd_gossip::{NodeId, UpdateError};
 
 /// An error returned by a store operation. The operation changed nothing.
@@ -59,6 +59,16 @@ pub enum StoreError {
          data: retry later or use another node"
     )]
     MemoryCeiling,
+    /// The key has no value of the requested CRDT, but one of another, such as an `OrSet<u32>` instead
+    /// of an `OrSet<u64>`.
+    #[error(
+        "the key holds {stored}, and no value of the type that was read: read it as the stored \
+         type, or use another key for the new one"
+    )]
+    OtherType {
+        /// The shape of the stored value.
+        stored: Shape,
+    },
     /// The stored bytes are not a valid payload of the requested type.
     #[error(transparent)]
     Payload(#[from] PayloadError),
@@ -76,11 +86,16 @@ impl StoreError {
             }
             Self::OutOfMemory { .. } | Self::MemoryCeiling => ErrorKind::Full,
             Self::Stopped => ErrorKind::Stopped,
-            Self::Update(UpdateError::ReadOnly) | Self::InsideClosure | Self::Payload(_) => {
-                ErrorKind::Other
-            }
+            Self::Update(UpdateError::ReadOnly) | Self::InsideClosure => ErrorKind::Other,
+            Self::OtherType { .. } | Self::Payload(_) => ErrorKind::Other,
             Self::Update(_) => ErrorKind::Invalid,
         }
+    }
+
+    /// Returns the error for a key that only holds a value of the shape `stored`, if that is valid.
+    #[cold]
+    pub(crate) fn other_type(stored: &[u8]) -> Option<Self> {
+        Shape::parse(stored).map(|stored| Self::OtherType { stored })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use dd_extension::types::{
-    Causal, Json, LwwRegister, Payload, PayloadError, ReplicaId, check_payload,
+    Causal, Json, LwwRegister, Payload, PayloadError, ReplicaId, Timestamp, check_payload,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -37,7 +37,8 @@ enum Plan {
 
 fn error_as<V: Payload>(text: &str) -> PayloadError {
     let mut old = Causal::<LwwRegister<String>>::new(ReplicaId::new(1, 1));
-    old.update(|it| it.set(text)).unwrap();
+    old.update_at(Timestamp::from_millis(1), |it| it.set(text))
+        .unwrap();
     let new = Causal::<LwwRegister<V>>::load(&old.encode(), ReplicaId::new(2, 1)).unwrap();
     new.view().get().err().expect(text)
 }
@@ -136,7 +137,7 @@ fn a_binary_string_that_is_valid_json_is_a_json_error() {
 }
 
 /// Returns the message with which a write of `value` is refused.
-fn refusal<V: Payload>(value: V) -> String {
+fn refusal<V: Serialize + serde::de::DeserializeOwned + 'static>(value: V) -> String {
     let error = check_payload(&Json(value)).unwrap_err();
     let said = error.to_string();
     assert!(matches!(error, PayloadError::Json(_)), "{said}");

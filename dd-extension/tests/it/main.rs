@@ -53,6 +53,7 @@ mod memory;
 mod memory_ceiling;
 mod memory_pressure;
 mod model_changes;
+mod movable_lists;
 mod moving_to_from_env;
 mod node;
 mod not_ready;

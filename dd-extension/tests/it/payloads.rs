@@ -1,5 +1,4 @@
-//! How payloads are displayed and stored, and how concurrent writes are resolved when the data
-//! types are used without a store.
+//! How JSON payloads are displayed and stored.
 
 use dd_extension::types::{Causal, Json, LwwRegister, PnCounter, ReplicaId, Timestamp, record};
 use serde::{Deserialize, Serialize};
@@ -18,6 +17,7 @@ record! {
     }
 }
 
+const NOW: Timestamp = Timestamp::from_millis(1);
 /// The stored form of [`ann`]. The nested `Json` value is encoded as a string.
 const STORED: &str = r#"{"name":"Ann","tags":"[1,2]"}"#;
 
@@ -32,7 +32,7 @@ fn ann() -> Json<User> {
 fn json_in_a_record_is_displayed_as_json() {
     let mut account = Causal::<Account>::new(ReplicaId::new(1, 1));
     account
-        .update(|account| account.user().set(&ann()))
+        .update_at(NOW, |account| account.user().set(&ann()))
         .unwrap();
     let shown = serde_json::to_value(account.view()).unwrap();
     let user = json!({ "name": "Ann", "tags": [1, 2] });
@@ -43,37 +43,15 @@ fn json_in_a_record_is_displayed_as_json() {
     }
     assert!(serde_json::from_value::<Json<User>>(json!("Ann")).is_err());
     let quoted = serde_json::from_value::<Json<String>>(json!("\"Ann\"")).unwrap();
-    assert_eq!(quoted.0, "\"Ann\"");
+    assert_eq!(*quoted, "\"Ann\"");
 }
 
 #[test]
 fn json_is_stored_as_a_string_at_every_level() {
     let mut typed = Causal::<LwwRegister<Json<User>>>::new(ReplicaId::new(1, 1));
     let mut text = Causal::<LwwRegister<String>>::new(ReplicaId::new(1, 1));
-    typed.update(|user| user.set(&ann())).unwrap();
-    text.update(|user| user.set(STORED)).unwrap();
+    typed.update_at(NOW, |user| user.set(&ann())).unwrap();
+    text.update_at(NOW, |user| user.set(STORED)).unwrap();
     assert_eq!(typed.encode(), text.encode());
     assert_eq!(typed.view().get(), Ok(Some(ann())));
-}
-
-#[test]
-fn without_a_clock_the_busier_replica_wins_a_register() {
-    let new = |node| Causal::<LwwRegister<u32>>::new(ReplicaId::new(node, 1));
-    let (mut busy, mut late) = (new(1), new(2));
-    for value in [1, 2] {
-        busy.update(|register| register.set(&value)).unwrap();
-    }
-    late.update(|register| register.set(&3)).unwrap();
-    late.merge(&busy).unwrap();
-    assert_eq!(late.view().get(), Ok(Some(2)));
-
-    let (mut busy, mut late) = (new(1), new(2));
-    let at = |value: u32| Timestamp::from_millis(value.into());
-    for value in [1, 2] {
-        busy.update_at(at(value), |register| register.set(&value))
-            .unwrap();
-    }
-    late.update_at(at(3), |register| register.set(&3)).unwrap();
-    late.merge(&busy).unwrap();
-    assert_eq!(late.view().get(), Ok(Some(3)));
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dd_extension::status::{Problem, Severity};
-use dd_extension::types::{OrSet, Shape};
-use dd_extension::{Key, Keys, Store};
+use dd_extension::types::{LwwRegister, OrSet, Shape};
+use dd_extension::{Key, Keys, Store, StoreError};
 use futures::FutureExt;
 use tokio::time::{advance, sleep};
 
@@ -16,29 +16,23 @@ const NEW: Key<OrSet<u64>> = Key::new("blocked");
 const ALL: Keys<OrSet<u64>> = Keys::with_prefix("b");
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Each way to read [`NEW`]. It returns whether that is empty.
-const READS: [fn(&Store) -> bool; 9] = [
-    |store| store.read(&NEW, |it| it.is_empty()).unwrap(),
-    |store| !store.get(&NEW).unwrap().exists(),
-    |store| {
-        *store
-            .cached(&NEW, |it| it.is_empty())
-            .unwrap()
-            .get()
-            .unwrap()
-    },
-    |store| {
-        *store
-            .cached_shared(&NEW, |it| it.is_empty())
-            .unwrap()
-            .get()
-            .unwrap()
-    },
+type Read = fn(&Store) -> Result<bool, StoreError>;
+
+/// Each way to read [`NEW`] that can fail. It returns whether that is empty.
+const READS: [Read; 5] = [
+    |store| store.read(&NEW, |it| it.is_empty()),
+    |store| Ok(!store.get(&NEW)?.exists()),
+    |store| store.cached(&NEW, |it| it.is_empty())?.get().copied(),
     |store| {
         store
-            .update_together(|tx| tx.view(&NEW).is_empty())
-            .unwrap()
+            .cached_shared(&NEW, |it| it.is_empty())?
+            .read(|it| *it)
     },
+    |store| store.update_together(|tx| tx.view(&NEW).is_empty()),
+];
+
+/// The ways that have no error for one key.
+const SCANS: [fn(&Store) -> bool; 4] = [
     |store| store.read_all(&ALL).unwrap().count() == 0,
     |store| {
         first(store.subscribe(&NEW).unwrap().next())
@@ -62,13 +56,39 @@ fn notes(store: &Store) -> Vec<Problem> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_kind_of_read_is_empty_and_leaves_a_note() {
-    for (index, is_empty) in READS.into_iter().enumerate() {
+async fn reads_of_a_key_that_only_holds_another_type_fail() {
+    let node = Node::alone().await;
+    let store = &node.store;
+    let mut cached = store.cached(&NEW, |it| it.len()).unwrap();
+    store.update(&OLD, |it| it.insert(&7)).unwrap();
+    let stored = Shape::of::<OrSet<u32>>();
+    let error = StoreError::OtherType { stored };
+    for read in READS {
+        assert_eq!(read(store), Err(error.clone()));
+    }
+    assert_eq!(cached.get(), Err(error.clone()));
+    let register = Key::<LwwRegister<u32>>::new("blocked");
+    assert_eq!(store.value(&register), Err(error.clone()));
+
+    let count = Key::<OrSet<u64>>::new("count");
+    let copied = store.update_together(|tx| {
+        let len = tx.view(&NEW).len() as u64;
+        tx.edit(&count).insert(&len)
+    });
+    assert_eq!(copied, Err(error));
+    assert!(!store.get(&count).unwrap().exists());
+    store.delete(&OLD).unwrap();
+    assert_eq!(cached.get(), Ok(&0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn scans_and_subscriptions_skip_such_a_key_and_leave_a_note() {
+    for (index, is_empty) in SCANS.into_iter().enumerate() {
         let node = Node::alone().await;
         node.store.update(&OLD, |it| it.insert(&7)).unwrap();
-        assert!(is_empty(&node.store), "read {index}");
+        assert!(is_empty(&node.store), "scan {index}");
         let [note] = &notes(&node.store)[..] else {
-            panic!("read {index} left no note");
+            panic!("scan {index} left no note");
         };
         let text = r#"the key "blocked" was read as or_set<u64>, but holds or_set<u32>"#;
         assert_eq!((&*note.text, note.severity()), (text, Severity::Note));
@@ -80,7 +100,12 @@ async fn missing_deleted_expired_and_matching_values_leave_no_note() {
     let node = Node::alone().await;
     let store = &node.store;
     let check = |case, is_empty| {
-        assert_eq!(READS.map(|read| read(store)), [is_empty; 9], "{case}");
+        assert_eq!(
+            READS.map(|read| read(store).unwrap()),
+            [is_empty; 5],
+            "{case}"
+        );
+        assert_eq!(SCANS.map(|scan| scan(store)), [is_empty; 4], "{case}");
         assert_eq!(notes(store), [], "{case}");
     };
     check("missing", true);
@@ -108,7 +133,7 @@ async fn many_reads_log_once_and_their_note_expires() {
     for n in 0..3 {
         let old = Key::<OrSet<u32>>::of(format!("b{n}"));
         store.update(&old, |it| it.insert(&7)).unwrap();
-        assert!(!store.get(&ALL.key(n)).unwrap().exists());
+        assert!(store.get(&ALL.key(n)).is_err());
         sleep(9 * MINUTE).await;
         assert!(matches!(&notes(store)[..], [note] if note.text.contains(old.as_str())));
     }

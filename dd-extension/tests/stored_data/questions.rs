@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 
 use dd_extension::documents::{DocumentError, Documents};
 use dd_extension::tower::Sessions;
-use dd_extension::types::{Causal, LwwMap, PnCounter, ReplicaId};
+use dd_extension::types::{Causal, LwwMap, PnCounter, ReplicaId, Timestamp};
 use dd_extension::{Budgets, Key, Role, Store};
 use tower_sessions::{SessionStore, session_store};
 
@@ -128,7 +128,9 @@ fn document(store: &Store, name: &str) -> String {
 async fn sync(store: &Store, name: &str, device: u64, task: &str) -> String {
     let lists = documents(store);
     let mut tasks = Causal::<Tasks>::new(ReplicaId::new(device, 1));
-    tasks.update(|it| it.insert(task, &false)).unwrap();
+    tasks
+        .update_at(Timestamp::from_millis(1), |it| it.insert(task, &false))
+        .unwrap();
     while tasks.needs_sync("server") {
         let request = tasks.sync_message("server");
         let response = lists

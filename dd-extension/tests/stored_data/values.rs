@@ -7,8 +7,8 @@ use std::fmt::Debug;
 
 use dd_extension::types::{
     CountedRegister, Crdt, DwFlag, EwFlag, GCounter, GSet, Joined, Json, Lattice, List, LwwMap,
-    LwwRegister, MaxRegister, MinRegister, MvRegister, OrMap, OrSet, PnCounter, RemoveWinsSet,
-    record,
+    LwwRegister, MaxRegister, MinRegister, MvRegister, OrMap, OrSet, Payload, PnCounter,
+    RemoveWinsSet, record,
 };
 use dd_extension::{Key, Store};
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,8 @@ type Settings = Json<BTreeMap<String, u8>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Bits(u8);
+
+impl Payload for Bits {}
 
 impl Lattice for Bits {
     const NAME: &'static str = "bits";
@@ -164,7 +166,7 @@ pub(crate) fn read(store: &Store, name: &str) -> String {
             list(it.iter().map(Result::unwrap))
         }),
         "json" => store.read(&key::<LwwRegister<Settings>>(name), |it| {
-            show(it.get().unwrap().map(|json| json.0))
+            show(it.get().unwrap().map(|json| json.into_known()))
         }),
         _ => panic!("unknown value: {name}"),
     };

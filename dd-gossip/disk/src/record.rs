@@ -25,8 +25,9 @@
 //!
 //! Numbers, strings, contexts, floors and units use the same encoding as in frames.
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
-use crdt_core::{Context, VersionVector};
+use crdt_core::Context;
+use crdt_core::kernel::VersionVector;
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
 use dd_gossip_types::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

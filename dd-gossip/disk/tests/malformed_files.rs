@@ -2,9 +2,9 @@
 
 use std::io::Read;
 
-use crdt_core::codec::{Reader, Writer};
-use crdt_core::kernel::{DotStore, Unit};
-use crdt_core::{Causal, Context, Limits, OrMap, PnCounter, ReplicaId, VersionVector};
+use crdt_core::kernel::codec::{Reader, Writer};
+use crdt_core::kernel::{DotStore, Unit, VersionVector};
+use crdt_core::{Causal, Context, Limits, OrMap, PnCounter, ReplicaId};
 use dd_gossip_disk::{DiskFile, SlicedFile};
 use dd_gossip_keyspace::{Hashes, KeySpace};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

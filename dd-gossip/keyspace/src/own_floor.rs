@@ -9,8 +9,8 @@
 //! transfer brings the tombstones of its removals, so only collection and reconciliation break that.
 //! Both therefore raise the own floor. It is not stored, and starts as the floor of the loaded store.
 
-use crdt_core::kernel::{AtomicGroup, DotStore, Tombstone};
-use crdt_core::{Context, Dot, Name, Path, ReplicaId, VersionVector, holds};
+use crdt_core::kernel::{AtomicGroup, Dot, DotStore, Tombstone, VersionVector};
+use crdt_core::{Context, Name, Path, ReplicaId, holds};
 
 /// The newest event of each origin whose tombstone or atomic group this replica may lack.
 #[derive(Clone, Debug)]

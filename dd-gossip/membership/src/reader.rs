@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::codec::DecodeError;
+use crdt_core::kernel::codec::DecodeError;
 use dd_gossip_types::rng::Rng;
 use dd_gossip_types::{FrameError, NodeId, Region, Time};
 

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::codec::{DecodeError, Reader, Writer};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Time};
 
 use crate::roster::{MAX_ADDRESS, text};

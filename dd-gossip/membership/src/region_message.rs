@@ -5,7 +5,7 @@
 //! ```
 
 use bytes::Bytes;
-use crdt_core::codec::DecodeError;
+use crdt_core::kernel::codec::DecodeError;
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Region};
 
 use crate::Message;

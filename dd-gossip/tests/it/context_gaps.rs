@@ -1,7 +1,7 @@
 //! Interrupted syncs of overwritten keys, which leave gaps in the receiver's context.
 
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, Dot, LwwRegister, MAX_RANGES, VersionVector};
+use crdt_core::kernel::{Dot, DotStore, VersionVector};
+use crdt_core::{Context, LwwRegister, MAX_RANGES};
 use dd_gossip::{Replica, Time};
 use dd_testkit::FaultyDisk;
 

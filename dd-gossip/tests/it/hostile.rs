@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use bytes::Bytes;
-use crdt_core::codec::{DecodeError, Writer};
-use crdt_core::{Context, Dot, OrSet};
+use crdt_core::kernel::Dot;
+use crdt_core::kernel::codec::{DecodeError, Writer};
+use crdt_core::{Context, OrSet};
 use dd_gossip::{Event, FRAME_VERSION, FrameError, MAX_FRAME, Replica, Time};
 
 use crate::support::craft::{self, ScriptedPeer};

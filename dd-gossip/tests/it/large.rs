@@ -1,7 +1,7 @@
 //! Values that are too large for a single message.
 
-use crdt_core::kernel::{Entry, Unit, Value};
-use crdt_core::{Dot, Limits, MvRegister, OrSet};
+use crdt_core::kernel::{Dot, Entry, Unit, Value};
+use crdt_core::{Limits, MvRegister, OrSet};
 use dd_gossip::{Config, FrameError, MAX_FRAME, Replica, Time, max_message, max_staged_bytes};
 
 use crate::support::craft::{self, ENDS_MESSAGE, ENDS_SYNC, PUSH, SYNC, ScriptedPeer};

@@ -1,9 +1,9 @@
 //! The traffic of a cluster with thousands of seals, each of which crosses a connection once.
 
 use bytes::Bytes;
-use crdt_core::codec::Reader;
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, PnCounter, ReplicaId, VersionVector};
+use crdt_core::kernel::codec::Reader;
+use crdt_core::kernel::{DotStore, VersionVector};
+use crdt_core::{Context, PnCounter, ReplicaId};
 use dd_gossip::{Damage, Event, Replica, Time};
 
 use crate::support::net::Net;

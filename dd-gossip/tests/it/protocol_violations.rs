@@ -4,11 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::codec::{DecodeError, Writer};
-use crdt_core::kernel::{Cut, CutKey, Entry, Run, Unit, Value};
-use crdt_core::{
-    Context, Dot, GCounter, LwwRegister, OrSet, Path, PnCounter, Shape, VersionVector,
-};
+use crdt_core::kernel::codec::{DecodeError, Writer};
+use crdt_core::kernel::{Cut, CutKey, Dot, Entry, Run, Unit, Value, VersionVector};
+use crdt_core::{Context, GCounter, LwwRegister, OrSet, Path, PnCounter, Shape};
 use dd_gossip::{Config, FrameError, MAX_KEY, Replica, Time};
 
 use crate::support::craft::{self, COMPARISON, INTERLEAVED, PUSH, SYNC, ScriptedPeer};

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::{Context, Dot, LwwRegister, OrSet, VersionVector};
+use crdt_core::kernel::{Dot, VersionVector};
+use crdt_core::{Context, LwwRegister, OrSet};
 use dd_gossip::{Config, FrameError, Replica, Time, Timing};
 
 use crate::support::craft::{self, ScriptedPeer};

@@ -51,7 +51,7 @@ fn a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
         net["c"]
             .state()
             .context()
-            .contains(crdt_core::Dot::new(incarnation("a", 1), 3))
+            .contains(crdt_core::kernel::Dot::new(incarnation("a", 1), 3))
     );
     for frame in &under_way {
         net.deliver("b", "c", frame);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, Dot, LwwRegister, OrSet, PnCounter, ReplicaId, VersionVector};
+use crdt_core::kernel::{Dot, DotStore, VersionVector};
+use crdt_core::{Context, LwwRegister, OrSet, PnCounter, ReplicaId};
 use dd_gossip::{Config, Event, MAX_FRAME, Replica, Time, Timing};
 
 use crate::support::craft::ScriptedPeer;

@@ -4,8 +4,8 @@
 use std::ops::Bound;
 use std::time::Duration;
 
-use crdt_core::kernel::{AtomicGroup, EditError, MAX_ATOMIC_GROUP_PATHS, Unit};
-use crdt_core::{Context, Dot, LwwRegister, OrSet, PnCounter, Shape, VersionVector};
+use crdt_core::kernel::{AtomicGroup, Dot, EditError, MAX_ATOMIC_GROUP_PATHS, Unit, VersionVector};
+use crdt_core::{Context, LwwRegister, OrSet, PnCounter, Shape};
 use dd_gossip::{
     Config, FrameError, MAX_KEY, MAX_LINKED, MAX_TRANSACTIONS, MIN_CHUNK, Replica, Time,
     Transaction, UpdateError, Values,

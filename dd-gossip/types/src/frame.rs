@@ -1,6 +1,6 @@
 //! The limits that apply to every frame, and the reasons for rejecting one.
 
-use crdt_core::codec::DecodeError;
+use crdt_core::kernel::codec::DecodeError;
 
 /// The version of the frame format that this crate writes.
 pub const FRAME_VERSION: u8 = 1;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use dd_store::Store;
-use dd_store::types::Dot;
+use dd_store::types::kernel::Dot;
 use dd_testkit::Rng;
 use tokio::time::timeout;
 

@@ -4,7 +4,8 @@
 //! can't tell whether a write has survived. Asking at each convergence is not enough either,
 //! because the nodes may seal before it, or lose an event after it.
 
-use dd_store::types::{Context, Dot};
+use dd_store::types::Context;
+use dd_store::types::kernel::Dot;
 
 use crate::process::Process;
 use crate::world::World;

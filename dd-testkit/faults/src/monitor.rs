@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dd_gossip::{Damage, Timing};
 use dd_store::Repair;
-use dd_store::types::Dot;
+use dd_store::types::kernel::Dot;
 use tokio::time::sleep;
 
 use crate::health::DELIVERY_TIME;

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use dd_host::Host;
 use dd_store::MAX_WRITE_WAIT;
-use dd_store::types::Dot;
+use dd_store::types::kernel::Dot;
 
 use crate::checks::Excuse;
 use crate::health::{DELIVERY_TIME, QUORUM_TIME};

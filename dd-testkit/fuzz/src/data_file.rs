@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crdt_core::codec::Reader;
-use crdt_core::kernel::{DotStore, StoreParts};
-use crdt_core::{Context, Limits, VersionVector};
+use crdt_core::kernel::codec::Reader;
+use crdt_core::kernel::{DotStore, StoreParts, VersionVector};
+use crdt_core::{Context, Limits};
 use dd_gossip::{Baseline, DiskFile, DiskLog, Replica, SlicedFile, Time};
 use dd_testkit::FaultyDisk;
 use dd_testkit::net::{cluster, config, node};

@@ -26,8 +26,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdt_core::kernel::{Node, ValueRef};
-use crdt_core::{Context, Dot, Name, Path, ReplicaId};
+use crdt_core::kernel::{Dot, Node, ValueRef};
+use crdt_core::{Context, Name, Path, ReplicaId};
 
 /// The action that an event performs at its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +112,8 @@ impl Visible {
 /// # Examples
 ///
 /// ```
-/// use crdt_core::{Context, Dot, Name, Path, ReplicaId};
+/// use crdt_core::kernel::Dot;
+/// use crdt_core::{Context, Name, Path, ReplicaId};
 /// use dd_sim::oracle::{Event, Oracle};
 ///
 /// let [a, b] = [1, 2].map(|node| Dot::new(ReplicaId::new(node, 1), 1));

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crdt_core::{Crdt, Dot, ReplicaId};
+use crdt_core::kernel::Dot;
+use crdt_core::{Crdt, ReplicaId};
 use dd_gossip::{ClusterId, Config, NodeId, Replica, Time, UpdateError};
 
 /// The fixed wall-clock time used in tests, in milliseconds.

@@ -1,9 +1,9 @@
-//! `crdt-core`, with wall-clock timestamps, which take more space than those of a plain `update`.
+//! `crdt-core`, with wall-clock timestamps. The playlist is a movable list.
 
 use anyhow::{Context, Result, bail};
 use crdt_core::{
-    Causal, Crdt, Delta, EwFlag, FileWrite, List, LwwMap, LwwRegister, OrMap, Payload, ReplicaId,
-    Timestamp, record,
+    Causal, Crdt, Delta, EwFlag, FileWrite, List, LwwMap, LwwRegister, MovableList, OrMap, Payload,
+    ReplicaId, Timestamp, record,
 };
 use fastrand::Rng;
 
@@ -113,26 +113,21 @@ impl<T: Payload + Clone + Default + PartialEq + 'static> Document<Log<T>> for Cr
     }
 }
 
-impl Document<Playlist> for CrdtCore<List<String>> {
+impl Document<Playlist> for CrdtCore<MovableList<LwwRegister<String>>> {
     fn edit(&mut self, edit: &PlaylistEdit) -> Result<Vec<u8>> {
         self.update(|songs| match edit {
-            PlaylistEdit::Insert { index, song } => {
-                songs.insert(*index, song);
-            }
-            PlaylistEdit::Remove { index } => {
-                songs.remove(*index);
-            }
-            PlaylistEdit::Move { from, to, song } => {
-                songs.remove(*from);
-                songs.insert(*to, song);
+            PlaylistEdit::Insert { index, song } => songs.insert(*index).1.set(song),
+            PlaylistEdit::Remove { index } => _ = songs.id_at(*index).map(|id| songs.remove(id)),
+            PlaylistEdit::Move { from, to, .. } => {
+                _ = songs.id_at(*from).map(|id| songs.move_to(id, *to));
             }
         })
     }
 
     fn read(&self) -> Result<Playlist> {
-        Ok(Playlist(
-            self.value.view().iter().collect::<Result<_, _>>()?,
-        ))
+        let songs = self.value.view().iter();
+        let songs = songs.map(|(_, song)| song.get()?.context("missing song"));
+        Ok(Playlist(songs.collect::<Result<_>>()?))
     }
 }
 

@@ -3,10 +3,13 @@
 use anyhow::Result;
 use automerge::transaction::Transactable;
 use automerge::{AutoCommit, ROOT};
-use crdt_core::{Causal, LwwMap, ReplicaId};
+use crdt_core::{Causal, LwwMap, ReplicaId, Timestamp};
 use fastrand::Rng;
 use loro::{ExportMode, LoroDoc, LoroError};
 use yrs::{Doc, Map, ReadTxn, StateVector, Transact};
+
+/// The time of all edits, none of which conflict.
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 /// Number of writes. It exceeds `MAX_TOMBSTONES`, so that `crdt-core` collects some.
 const WRITES: usize = 2000;
@@ -33,11 +36,13 @@ fn assert_kept(library: &str, file: &[u8]) {
 fn crdt_core_drops_old_values_and_merges_the_offline_edit() -> Result<()> {
     type Notes = Causal<LwwMap<String, Vec<u8>>>;
     let mut notes = Notes::new(ReplicaId::new(1, 1));
-    notes.update(|map| map.insert("note", &vec![0]))?;
+    notes.update_at(NOW, |map| map.insert("note", &vec![0]))?;
     let mut offline = notes.fork(ReplicaId::new(2, 1))?;
-    let late = offline.update(|map| map.insert("late", &vec![1]))?.delta;
+    let late = offline
+        .update_at(NOW, |map| map.insert("late", &vec![1]))?
+        .delta;
     for value in values() {
-        notes.update(|map| map.insert("note", &value))?;
+        notes.update_at(NOW, |map| map.insert("note", &value))?;
     }
     let file = notes.save();
     assert_dropped("crdt-core", &file);

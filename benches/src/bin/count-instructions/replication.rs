@@ -5,8 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use benches::spread;
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, ReplicaId, VersionVector};
+use crdt_core::kernel::{DotStore, VersionVector};
+use crdt_core::{Context, ReplicaId};
 use dd_gossip::{Config, DiskLog, Replica, Storage, Time};
 
 use crate::counted;

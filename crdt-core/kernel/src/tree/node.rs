@@ -365,6 +365,12 @@ impl<'a> NodeRef<'a> {
 
 impl PartialEq for NodeRef<'_> {
     fn eq(&self, other: &Self) -> bool {
+        if let (ChildStorage::Packed(here), ChildStorage::Packed(there)) = (self.below, other.below)
+            && self.tables.is_same(other.tables)
+            && (self.events, here) == (other.events, there)
+        {
+            return true;
+        }
         self.entries().eq(other.entries()) && self.children() == other.children()
     }
 }

@@ -48,10 +48,16 @@ impl Tables {
         self.0.as_deref().unwrap_or(&NONE)
     }
 
+    /// Returns `true` if these tables are a clone of `other`.
+    #[inline]
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
+    }
+
     /// Becomes a clone of `other`. Leaves the shared reference count alone if it already is one.
     #[inline]
     pub(crate) fn follow(&mut self, other: &Self) {
-        if self.0.as_ref().map(Arc::as_ptr) != other.0.as_ref().map(Arc::as_ptr) {
+        if !self.is_same(other) {
             *self = other.clone();
         }
     }

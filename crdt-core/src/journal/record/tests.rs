@@ -11,6 +11,8 @@ use crate::{
     Shape,
 };
 
+const NOW: crate::Timestamp = crate::Timestamp::from_bits(1);
+
 type Counters = OrMap<u8, OrMap<u8, PnCounter>>;
 type Registers = OrMap<u8, OrMap<u8, LwwRegister<u64>>>;
 type Sets = OrMap<u8, OrSet<u8>>;
@@ -66,14 +68,16 @@ fn compare_random_files<T: Crdt>(edit: fn(&mut T::Edit<'_>, usize, u8, u8)) {
         let mut all = Vec::from_iter((0..WRITERS).map(|_| Causal::<T>::new(random.id())));
         // A larger value leaves room for more records.
         for key in 2..=u8::MAX {
-            all[0].update(|value| edit(value, 19, key, key)).unwrap();
+            all[0]
+                .update_at(NOW, |value| edit(value, 19, key, key))
+                .unwrap();
         }
         let mut file = Vec::new();
         for _ in 0..300 {
             let [writer, reader] = [(); 2].map(|()| random.below(WRITERS));
             let (kind, [outer, inner]) =
                 (random.below(20), [(); 2].map(|()| random.below(2) as u8));
-            let updated = all[writer].update(|value| edit(value, kind, outer, inner));
+            let updated = all[writer].update_at(NOW, |value| edit(value, kind, outer, inner));
             updated.unwrap();
             for (to, from) in [(0, writer), (reader, 0)] {
                 // With some seeds, the readers never catch up, so that all edits are concurrent.

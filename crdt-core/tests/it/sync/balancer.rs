@@ -1,7 +1,7 @@
 //! A client that polls several servers, which have the same value but each its own memory of peers.
 
 use crdt_core::Causal;
-use crdt_core::kernel::{OrderedDelta, SyncPeers, UntypedValue, ValueChange};
+use crdt_core::kernel::{EditState, OrderedDelta, UntypedValue, ValueChange};
 
 use super::{CLIENT, SERVER, Titles, write};
 use crate::support::random::{Random, seeds};
@@ -133,7 +133,7 @@ fn a_node_that_has_never_met_a_client_needs_no_whole_context() {
     }
     let mut clients = [(); 3].map(|()| original.fork(random.id()).expect("the id is new"));
     let mut document = UntypedValue::default();
-    let merged = document.edit(random.id(), &mut SyncPeers::default(), |it| {
+    let merged = document.edit(random.id(), &mut EditState::default(), |it| {
         it.merge(&original)
     });
     assert_eq!(merged, Ok(()));
@@ -143,7 +143,7 @@ fn a_node_that_has_never_met_a_client_needs_no_whole_context() {
         while client.needs_sync(SERVER) {
             let (mut draft, request) = (document.clone(), client.sync_message(SERVER));
             let response =
-                draft.edit::<Titles, _>(random.id(), &mut SyncPeers::default(), |node| {
+                draft.edit::<Titles, _>(random.id(), &mut EditState::default(), |node| {
                     assert_eq!(node.receive(CLIENT, &request), Ok(()));
                     node.sync_response(CLIENT)
                 });

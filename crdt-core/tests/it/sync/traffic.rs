@@ -159,7 +159,7 @@ mod slow {
 
     #[test]
     fn collection_bounds_a_server_and_spares_recent_removals_across_restarts() {
-        let (mut client, mut server) = synced::<OrSet<u32>>(|_| ());
+        let (mut client, mut server) = synced::<OrSet<u32>>(|set| _ = set.insert(&u32::MAX));
         let mut contexts = Vec::new();
         for start in 0..40 {
             contexts.push(client.context().clone());

@@ -41,7 +41,7 @@ async fn a_removed_element_leaves_a_single_record_and_no_device_brings_it_back()
     phone.update(|set| set.extend([SECRET, "bread"])).unwrap();
     let mut offline = phone.fork(ReplicaId::new(2, 1)).unwrap();
     phone.update(|set| set.remove(SECRET)).unwrap();
-    sync(&mut phone, &node).unwrap();
+    node.merge(NAME, &phone.save()).wait().unwrap();
     assert!(is_stored(&store) && raw::len(&store) == 1);
 
     node.compact(NAME).unwrap();

@@ -23,6 +23,11 @@ fn assert_too_large<T: std::fmt::Debug>(result: Result<T, DocumentError>) {
     assert!(len >= CARDS as usize * LONG_TAG, "{len}");
 }
 
+/// Opens documents without the default size limit, which would refuse these requests first.
+fn open_unlimited<T: Crdt>(store: &Store) -> Documents<T> {
+    open(store).with_max_size(usize::MAX)
+}
+
 mod slow {
     use super::*;
 
@@ -32,7 +37,7 @@ mod slow {
         for is_stored in [false, true] {
             let cluster = one_node(StoreConfig::default()).await;
             let store = cluster.store("a");
-            let (node, mut phone) = (open::<Tags>(&store), device(1));
+            let (node, mut phone) = (open_unlimited::<Tags>(&store), device(1));
             tag(&mut phone, 0..is_stored.into(), "short");
             sync(&mut phone, &node).unwrap();
             let (before, long) = (raw::all(&store), "x".repeat(LONG_TAG));
@@ -52,7 +57,10 @@ mod slow {
     async fn the_names_of_tombstones_count() {
         let cluster = one_node(StoreConfig::default()).await;
         type Counts = OrMap<u32, PnCounterMap<String>>;
-        let (node, mut phone) = (open::<Counts>(&cluster.store("a")), device::<Counts>(1));
+        let (node, mut phone) = (
+            open_unlimited::<Counts>(&cluster.store("a")),
+            device::<Counts>(1),
+        );
         phone
             .update(|all| all.entry(&0).entry("short").add(1))
             .unwrap();
@@ -74,7 +82,7 @@ mod slow {
     #[tokio::test(start_paused = true)]
     async fn a_repeated_name_is_refused_in_each_kind_of_saved_value() {
         let cluster = one_node(StoreConfig::default()).await;
-        let node = open::<Tags>(&cluster.store("a"));
+        let node = open_unlimited::<Tags>(&cluster.store("a"));
         let mut phone = device(1);
         // This leaves room in the file for a large record.
         for card in 0..20_000 {
@@ -103,7 +111,8 @@ mod slow {
     #[tokio::test(start_paused = true)]
     async fn a_stored_document_with_repeated_names_is_accepted_whole() {
         let cluster = one_node(StoreConfig::default()).await;
-        let (node, mut phone) = (open::<Tags>(&cluster.store("a")), device(1));
+        let node = open_unlimited::<Tags>(&cluster.store("a"));
+        let mut phone = device(1);
         for half in [0..CARDS / 2, CARDS / 2..CARDS] {
             tag(&mut phone, half, &"x".repeat(LONG_TAG));
             sync(&mut phone, &node).unwrap();
@@ -113,7 +122,9 @@ mod slow {
         assert_eq!(phone.forget([]), 1);
         sync(&mut phone, &node).unwrap();
         node.merge(NAME, &phone.save()).wait().unwrap();
-        let loaded = open::<Tags>(&cluster.store("a")).get(NAME).unwrap();
+        let loaded = open_unlimited::<Tags>(&cluster.store("a"))
+            .get(NAME)
+            .unwrap();
         assert_eq!(loaded.view().len(), CARDS as usize - 1);
     }
 }
@@ -124,7 +135,7 @@ async fn a_document_whose_names_exceed_the_payload_limit_is_accepted_whole() {
     config.limits.payload = 100_000;
     let cluster = one_node(config).await;
     let store = cluster.store("a");
-    let (node, mut phone) = (open::<Tags>(&store), device(1));
+    let (node, mut phone) = (open_unlimited::<Tags>(&store), device(1));
     for batch in 0..20 {
         tag(&mut phone, batch * 100..(batch + 1) * 100, &"u".repeat(250));
         sync(&mut phone, &node).unwrap();

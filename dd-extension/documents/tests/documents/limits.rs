@@ -154,6 +154,7 @@ async fn too_many_unreadable_records_stop_writes_but_not_reads() {
     write(&mut phone, 2, "milk");
 
     // The remedy in the manual. The service sends the phone's requests to the new name.
+    node.adopt("moved", raw::key().as_str()).unwrap();
     node.merge("moved", &node.save(NAME).unwrap())
         .wait()
         .unwrap();
@@ -199,5 +200,6 @@ async fn evictions_from_the_cache_add_no_replica_ids() {
     let mut phone = device(1);
     write(&mut phone, 99, "from the phone");
     sync(&mut phone, &node).unwrap();
-    assert_eq!((phone.view().len(), phone.context().origins()), (21, 2));
+    // The IDs are those of the phone, the node and the document's mark.
+    assert_eq!((phone.view().len(), phone.context().origins()), (21, 3));
 }

@@ -11,6 +11,7 @@ mod expansion;
 mod format;
 mod limits;
 mod model;
+mod other_documents;
 mod raw;
 mod rules;
 mod size_limit;
@@ -19,7 +20,7 @@ mod viewers;
 
 use std::time::Duration;
 
-use crdt_core::{Causal, CausalSnapshot, Crdt, LwwMap, ReplicaId};
+use crdt_core::{Causal, CausalSnapshot, Crdt, LwwMap, ReplicaId, Timestamp};
 use dd_documents::{DocumentError, Documents};
 use dd_store::{ProblemKind, Store, StoreConfig};
 use dd_testkit::TestCluster;
@@ -27,6 +28,8 @@ use dd_testkit::TestCluster;
 type Cluster = TestCluster<StoreConfig>;
 type Notes = LwwMap<u32, String>;
 
+/// The time of the edits of devices.
+const NOW: Timestamp = Timestamp::from_millis(1);
 const PREFIX: &str = "doc/";
 const NAME: &str = "notes";
 const CACHE_SIZE: usize = 256 << 20;
@@ -87,7 +90,9 @@ fn sync<T: Crdt>(device: &mut Causal<T>, node: &Documents<T>) -> Result<(), Docu
 }
 
 fn write(device: &mut Causal<Notes>, key: u32, text: &str) {
-    device.update(|notes| notes.insert(&key, text)).unwrap();
+    device
+        .update_at(NOW, |notes| notes.insert(&key, text))
+        .unwrap();
 }
 
 fn put(node: &Documents<Notes>, key: u32, text: &str) {

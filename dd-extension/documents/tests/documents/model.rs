@@ -125,9 +125,15 @@ struct Life {
     counts: BTreeMap<&'static str, usize>,
 }
 
+/// Returns the document's context as devices see it, with the mark that an export lacks.
 fn context_of(node: &Documents<Board>) -> Context {
     let saved = Causal::<Board>::load(&node.save(NAME).unwrap(), ReplicaId::new(0, 1));
-    saved.unwrap().context().clone()
+    let mut context = saved.unwrap().context().clone();
+    if !context.is_empty() {
+        let mark = ReplicaId::new(u64::from_be_bytes(*b"doc-mark"), 0x3280_58a9_4f8a_8f52);
+        context.insert_range(mark, 1, 1);
+    }
+    context
 }
 
 impl Life {

@@ -165,6 +165,8 @@ async fn a_device_keeps_receiving_when_each_request_goes_to_another_node() {
         // A response of this size is not repeated on a timer.
         put(&nodes[0], round as u32, &"x".repeat(10_000));
         cluster.converged().await;
+        // A node only guesses the phone's context from the changes that it has followed.
+        assert!(nodes.iter().all(|node| keys(node).len() == round + 1));
         request(&mut phone, node).unwrap();
         assert_eq!(phone.view().len(), round + 1);
     }
@@ -304,7 +306,7 @@ mod slow {
         config.limits.payload = 256 << 20;
         let cluster = one_node(config).await;
         let store = cluster.store("a");
-        let node = open::<Large>(&store);
+        let node = open::<Large>(&store).with_max_size(1 << 30);
         node.update(NAME, |it| it.ballast().set(&ballast)).unwrap();
         let fill = |it: &mut LargeEdit<'_>| (0..COUNT).all(|n| it.numbers().insert(&n));
         assert_eq!(node.update(NAME, fill), Ok(true));

@@ -131,7 +131,7 @@ async fn a_document_far_above_the_limit_opens_syncs_and_shrinks() {
 #[tokio::test(start_paused = true)]
 async fn the_request_limit_follows_the_size_limit_and_the_stored_document() {
     let cluster = one_node(StoreConfig::default()).await;
-    let unlimited = open::<Notes>(&cluster.store("a"));
+    let unlimited = open::<Notes>(&cluster.store("a")).with_max_size(usize::MAX);
     let with = |bytes| unlimited.clone().with_max_size(bytes);
     let sizes = [0, 4 << 20, 1 << 30].map(|bytes| with(bytes).max_request_size());
     assert_eq!(sizes, [1 << 20, 8 << 20, unlimited.max_request_size()]);
@@ -201,7 +201,7 @@ async fn size_after_shopping<T: Crdt>(set: impl Fn(&mut T::Edit<'_>)) -> (usize,
     while starts < 200 {
         phone = phone.fork(ReplicaId::new(rng.next_u64(), 1)).unwrap();
         let old = Vec::from_iter(phone.view().keys());
-        let replaced = phone.update(|items| {
+        let replaced = phone.update_at(NOW, |items| {
             old.iter().for_each(|key| _ = items.remove(key));
             (0..20).for_each(|_| set(&mut items.entry(&format!("{:016x}", rng.next_u64()))));
         });
@@ -227,7 +227,7 @@ async fn the_size_tells_what_removing_cannot_free() {
     assert!((45..=65).contains(&per_counter), "{per_counter}");
 
     let (starts, size) = size_after_shopping::<LwwRegister<u8>>(|amount| amount.set(&1)).await;
-    assert_eq!((starts, size.permanent), (200, 200 * 160));
+    assert_eq!((starts, size.permanent), (200, 201 * 160));
     assert!(size.total > size.permanent + 20 * 64, "{size:?}");
 }
 

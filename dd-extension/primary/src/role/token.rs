@@ -74,6 +74,8 @@ impl FromStr for FencingToken {
     }
 }
 
+impl crdt_core::Payload for FencingToken {}
+
 impl Serialize for FencingToken {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.to_string())

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 
-use crdt_core::kernel::{DotStore, ValueRef};
+use crdt_core::kernel::{Dot, DotStore, ValueRef};
 use crdt_core::{
-    Context, CountedRegister, Dot, List, LwwRegister, MaxRegister, MinRegister, Name, OrMap, OrSet,
+    Context, CountedRegister, List, LwwRegister, MaxRegister, MinRegister, Name, OrMap, OrSet,
     RemoveWinsSet,
 };
 use dd_gossip::{Config, MemoryPolicy, Replica};

@@ -32,13 +32,15 @@ async fn start(network: &MemoryNetwork, name: &str) -> Served {
 #[test]
 fn two_incarnations_of_a_node_do_not_overwrite_each_other() {
     use dd_extension::redis::RedisStream;
-    use dd_extension::types::{Causal, ReplicaId};
+    use dd_extension::types::{Causal, ReplicaId, Timestamp};
 
     let [mut old, mut new] =
         [1, 2].map(|incarnation| Causal::<RedisStream>::new(ReplicaId::new(7, incarnation)));
     for process in [&mut old, &mut new] {
         process
-            .update(|stream| stream.add(Default::default(), Vec::new()).unwrap())
+            .update_at(Timestamp::from_millis(1), |stream| {
+                stream.add(Default::default(), Vec::new()).unwrap()
+            })
             .unwrap();
     }
     new.merge(&old).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dd_extension::StoreConfig;
 use dd_extension::by_bytes::wall;
 use dd_extension::redis::RedisStream;
-use dd_extension::types::{Causal, ReplicaId};
+use dd_extension::types::{Causal, ReplicaId, Timestamp};
 use dd_redis_types::stream::Id;
 use dd_testkit::MemoryNetwork;
 use tokio::time::sleep;
@@ -73,7 +73,7 @@ mod slow {
             let mut process = Causal::<RedisStream>::new(ReplicaId::new(7, restart + 1));
             process.merge(&stored).unwrap();
             process
-                .update(|stream| {
+                .update_at(Timestamp::from_millis(1), |stream| {
                     let log = stream.claim_log().unwrap();
                     stream.add_to(log, Default::default(), Vec::new()).unwrap();
                 })
@@ -96,7 +96,7 @@ fn the_ends_of_many_logs_are_found_whichever_are_empty() {
             let tails = process.view().tails().unwrap();
             assert_eq!(tails.last_id(), process.view().end().unwrap().0);
             let id = Id::new(restart, seq);
-            let append = process.update(|stream| {
+            let append = process.update_at(Timestamp::from_millis(1), |stream| {
                 let log = stream.entries().incarnation_log();
                 stream.append(&tails, Some(log), id, Vec::new()).unwrap();
                 // Empty some logs, and remove only the last entry of others.

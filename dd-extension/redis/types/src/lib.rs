@@ -16,10 +16,10 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::LazyLock;
 
-use crdt_core::kernel::{Cursor, NodeRef};
+use crdt_core::kernel::{Cursor, NodeRef, codec};
 use crdt_core::{
     CountedRegister, CountedRegisterEdit, CountedRegisterView, Crdt, List, ListView, OrMap, OrSet,
-    PayloadError, Shape, WrittenFrom, codec,
+    Payload, PayloadError, Shape, WrittenFrom,
 };
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -72,6 +72,8 @@ impl Crdt for RedisScore {
 /// byte by byte.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Blob(pub Vec<u8>);
+
+impl Payload for Blob {}
 
 /// A [`RedisString`] that uses [`Blob`] for its value.
 pub type Text = CountedRegister<Blob>;

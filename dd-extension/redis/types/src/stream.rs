@@ -15,10 +15,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-use crdt_core::kernel::{ChildrenRef, Cursor, NodeRef};
+use crdt_core::kernel::{ChildrenRef, Cursor, NodeRef, codec};
 use crdt_core::{
-    Crdt, Element, LwwMap, LwwRegister, MaxRegister, OrMap, OrSet, PayloadError, ShapeText, codec,
-    record,
+    Crdt, Element, LwwMap, LwwRegister, MaxRegister, OrMap, OrSet, Payload, PayloadError, record,
 };
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +65,8 @@ pub struct Entry {
     pub fields: Vec<Blob>,
 }
 
+impl Payload for Entry {}
+
 /// An entry that was delivered to a consumer but not yet acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
@@ -77,6 +78,8 @@ pub struct Pending {
     pub times: u64,
 }
 
+impl Payload for Pending {}
+
 /// A consumer's last activity, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
@@ -85,6 +88,8 @@ pub struct Seen {
     /// When the consumer last received entries, or 0 if it never has.
     pub got: u64,
 }
+
+impl Payload for Seen {}
 
 record! {
     /// A Redis stream.
@@ -145,7 +150,7 @@ impl Crdt for Logs {
     type View<'a> = LogsView<'a>;
     type Edit<'a> = LogsEdit<'a>;
 
-    fn shape(out: &mut ShapeText) {
+    fn shape(out: &mut String) {
         OrMap::<u64, Log>::shape(out);
     }
 
@@ -691,6 +696,7 @@ impl StreamGroupEdit<'_> {
         self.marks().clear();
         self.ahead().clear();
         self.dollar_starts().clear();
-        self.begin().set(&id.0);
+        // Epochs are ordered by this timestamp.
+        crdt_core::kernel::set_with_later_timestamp(&mut self.begin(), &id.0);
     }
 }

@@ -1,7 +1,7 @@
 use crdt_core::kernel::{DotStore, EditError, Node};
 use crdt_core::{
-    GSet, Joined, Lattice, Limits, List, LwwMap, LwwRegister, MvRegister, OrMap, ReplicaId,
-    Timestamp, record,
+    GSet, Joined, Lattice, Limits, List, LwwMap, LwwRegister, MovableList, MvRegister, OrMap,
+    Payload, ReplicaId, Timestamp, record,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,8 @@ record! {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Longest(String);
+
+impl Payload for Longest {}
 
 impl Lattice for Longest {
     const NAME: &'static str = "longest";
@@ -151,6 +153,18 @@ fn every_type_is_rendered() {
         }),
         json!(["Ann"])
     );
+    let mut id = None;
+    assert_eq!(
+        shown::<MovableList<Profile>>(|list| {
+            let ids = list.extend(["Ann", "Bob", "Eve"], |it, name| it.name().set(name));
+            list.move_to(ids[2], 0);
+            list.remove(ids[0]);
+            id = Some(list.push_back().0);
+        }),
+        json!([{ "name": "Eve" }, { "name": "Bob" }, {}])
+    );
+    let ids = shown::<OrSet<ItemId>>(|set| set.extend(id));
+    assert_eq!(ids, json!([id]));
 }
 
 #[test]

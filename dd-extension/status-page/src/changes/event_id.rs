@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
-use crdt_core::codec::{DecodeError, Writer};
+use crdt_core::kernel::codec::{DecodeError, Writer};
 use crdt_core::{Context, ReplicaId};
 use dd_store::Token;
 

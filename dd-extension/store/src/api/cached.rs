@@ -123,7 +123,7 @@ impl Store {
             version: self.inner.key_versions.of(key.as_bytes()),
         };
         let decode: Arc<Decode<V>> = Arc::new(move |node| decode(T::view(node)));
-        // During a load, the first `get` that succeeds reads the value.
+        // If this fails, the first `get` that succeeds reads the value.
         let reading = source.read().unwrap_or_default();
         Ok(Cached {
             value: decode(reading.node.as_ref().map(Node::as_ref)),
@@ -216,7 +216,7 @@ impl<V> Cached<V> {
     /// # Errors
     ///
     /// Returns a [`StoreError`] if the store is loading or has stopped, or this is called from
-    /// inside a store closure.
+    /// inside a store closure. A key that only holds another CRDT is [`StoreError::OtherType`].
     #[inline]
     pub fn get(&mut self) -> Result<&V, StoreError> {
         self.source.store.check()?;
@@ -248,19 +248,20 @@ impl<V> Cached<V> {
 
 impl Source {
     fn read(&self) -> Result<Reading, StoreError> {
-        self.store.inner.if_loaded(|| self.look_up())
+        self.store.inner.if_loaded(|| self.look_up())?
     }
 
-    fn look_up(&self) -> Reading {
+    fn look_up(&self) -> Result<Reading, StoreError> {
         let (store, version) = (&self.store.inner, self.version.load());
         store.look_up(&self.key, self.shape.name(), OnMismatch::Report, |stored| {
+            stored.check_type()?;
             let is_expired = has_passed(stored.deadline);
-            Reading {
+            Ok(Reading {
                 node: stored.node.filter(|_| !is_expired).map(NodeRef::to_node),
                 version: (!stored.is_stale).then_some(version),
                 deadline: stored.deadline,
                 is_expired,
-            }
+            })
         })
     }
 }

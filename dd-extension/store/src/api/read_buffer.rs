@@ -54,8 +54,9 @@ impl ReadBuffer {
         let (shape, buffer) = (self.shape.as_bytes(), &mut self.node);
         store.if_loaded(move || {
             store.look_up(key, shape, OnMismatch::Report, move |stored| {
-                stored.visible().map(move |node| buffer.copy(node))
+                stored.check_type()?;
+                Ok(stored.visible().map(move |node| buffer.copy(node)))
             })
-        })
+        })?
     }
 }

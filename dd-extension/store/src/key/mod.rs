@@ -125,6 +125,8 @@ impl<T> fmt::Display for Key<T> {
     }
 }
 
+impl<T: 'static> crdt_core::Payload for Key<T> {}
+
 /// Serializes as a string, without the type.
 impl<T> Serialize for Key<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,4 +1,5 @@
-//! Records the reads that found only a value of another type, and so returned the empty value.
+//! Records the reads that found only a value of another type. Subscriptions and scans have no
+//! error for that, and see the key as missing.
 //!
 //! There is one record per pair of types, with a recent key as its example. The driver logs new
 //! records, because a read may hold the replica lock, which a log subscriber must not delay.

@@ -55,6 +55,7 @@ impl Service {
         let confirmed = self.store.confirmed_seen(Consistency::majority()).await;
         confirmed.map_err(|error| status(error.kind()))?;
         response.map_err(|error| match error {
+            DocumentError::OtherDocument => 409,
             DocumentError::Deleted => 410,
             DocumentError::RequestTooLarge { .. } | DocumentError::TooLarge { .. } => 413,
             error => status(error.kind()),
@@ -172,7 +173,7 @@ async fn main() -> Result<(), Error> {
         may_write,
     });
 
-    // Without the time, the service would win against every concurrent write of a device.
+    // The later of two concurrent writes wins, so a device passes its time.
     let millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let now = Timestamp::from_millis(millis as u64);
     phone.update_at(now, |tasks| tasks.insert("bread", &false))?;

@@ -87,7 +87,9 @@ async fn a_removed_task_leaves_all_files_while_a_lagging_node_compacts() {
     cluster.crash("b");
     cluster.restart("b").await;
     cluster.converged().await;
-    offline.update(|it| it.insert("milk", &false)).unwrap();
+    offline
+        .update_at(Timestamp::from_millis(1), |it| it.insert("milk", &false))
+        .unwrap();
     let b = Service::new(cluster.store("b"));
     let caller = Caller {
         list: LIST,

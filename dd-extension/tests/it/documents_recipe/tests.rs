@@ -32,7 +32,11 @@ fn device(number: u64) -> Causal<Tasks> {
 }
 
 fn add(device: &mut Causal<Tasks>, task: &str) {
-    device.update(|tasks| tasks.insert(task, &false)).unwrap();
+    device
+        .update_at(Timestamp::from_millis(1), |tasks| {
+            tasks.insert(task, &false)
+        })
+        .unwrap();
 }
 
 #[test]

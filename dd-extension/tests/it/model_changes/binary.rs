@@ -1,6 +1,6 @@
 //! Changes of a binary payload.
 
-use dd_extension::types::{Crdt, LwwRegister, Shape};
+use dd_extension::types::{Crdt, LwwRegister, Payload, Shape};
 use dd_extension::{Error, Keys, Store};
 use serde::{Deserialize, Serialize};
 
@@ -12,11 +12,15 @@ struct OldUser {
     name: String,
 }
 
+impl Payload for OldUser {}
+
 #[derive(Serialize, Deserialize)]
 struct User {
     name: String,
     mail: Option<String>,
 }
+
+impl Payload for User {}
 
 const OLD_USERS: Keys<LwwRegister<OldUser>> = Keys::with_prefix("user/");
 const USERS: Keys<LwwRegister<User>> = Keys::with_prefix("user/");

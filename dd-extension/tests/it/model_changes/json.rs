@@ -10,9 +10,6 @@ use super::{Release, Row};
 #[derive(Default, Serialize, Deserialize)]
 struct User {
     name: String,
-    /// The fields that only other releases know.
-    #[serde(flatten)]
-    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 const USERS: Keys<LwwRegister<Json<User>>> = Keys::with_prefix("user/");
@@ -66,7 +63,7 @@ pub(super) fn rows() -> Vec<Row> {
                 },
                 age = 40
             )),
-            steps: vec![plain, keeping_unknown, with_age],
+            steps: vec![keeping_unknown, with_age],
         },
         Row {
             change: "Remove a field from a `Json` payload",
@@ -125,16 +122,20 @@ pub(super) fn rows() -> Vec<Row> {
 #[tokio::test]
 async fn a_rename_keeps_the_changes_of_another_thread() {
     const VISITS: u64 = 1000;
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Visitor {
+        name: String,
+        visits: u64,
+    }
     let node = crate::node::Node::alone().await;
-    let (store, key) = (&node.store, USERS.key(1));
-    let visits = |user: &User| user.unknown.get("visits").and_then(|it| it.as_u64());
+    let (store, key) = (&node.store, super::payload::key::<Json<Visitor>>(1));
     std::thread::scope(|scope| {
         let visitor = scope.spawn(|| {
             for _ in 0..VISITS {
                 let visit = store.update(&key, |stored| {
                     let mut user = stored.view().get().unwrap().unwrap_or_default();
-                    let count = visits(&user).unwrap_or(0) + 1;
-                    user.unknown.insert("visits".to_owned(), count.into());
+                    user.visits += 1;
                     stored.set(&user);
                 });
                 visit.unwrap();
@@ -144,5 +145,5 @@ async fn a_rename_keeps_the_changes_of_another_thread() {
             rename(store, 1, "Ann").unwrap();
         }
     });
-    assert_eq!(visits(&store.value(&key).unwrap().unwrap()), Some(VISITS));
+    assert_eq!(store.value(&key).unwrap().unwrap().visits, VISITS);
 }

@@ -3,7 +3,7 @@
 use dd_extension::types::{LwwRegister, Payload};
 use dd_extension::{Error, Key, Store};
 
-pub(super) fn key<V>(id: u32) -> Key<LwwRegister<V>> {
+pub(super) fn key<V: Payload>(id: u32) -> Key<LwwRegister<V>> {
     Key::of(format!("user/{id}"))
 }
 
@@ -32,6 +32,8 @@ macro_rules! release {
         use $crate::model_changes::payload::{change, delete, key};
         #[derive(Default, serde::Serialize, serde::Deserialize)]
         struct Fields { $(#[$first])* $name: $type $(, $($fields)*)? }
+
+        impl dd_extension::types::Payload for Fields {}
         type Stored = $format<Fields>;
         let release = $crate::model_changes::Release {
             write: |store, id, number| {

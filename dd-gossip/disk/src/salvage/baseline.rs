@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
 use crdt_core::kernel::{Cut, CutKey, DotStore, ValueRef};
 use crdt_core::{Context, Name, ReplicaId, Seqs};
 use dd_gossip_types::NodeId;

@@ -14,8 +14,8 @@
 
 use std::time::Duration;
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::holds;
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
 use dd_gossip_types::{FrameError, NodeId, Time};
 
 use super::Swim;

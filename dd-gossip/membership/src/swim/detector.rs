@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crdt_core::codec::DecodeError;
 use crdt_core::holds;
+use crdt_core::kernel::codec::DecodeError;
 use dd_gossip_types::rng::Rng;
 use dd_gossip_types::{FrameError, NodeId, Time};
 use foca::{

@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdt_core::codec::{DecodeError, Reader, Writer};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Region};
 
 use super::{PACKET, Swim};

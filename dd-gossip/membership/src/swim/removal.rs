@@ -26,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crdt_core::codec::{DecodeError, Writer};
 use crdt_core::holds;
+use crdt_core::kernel::codec::{DecodeError, Writer};
 use dd_gossip_types::{FrameError, MAX_NAME, NodeId, Side, Time};
 
 use super::{LOG_TARGET, Swim};

@@ -16,8 +16,8 @@
 //! was, and it never forgets its members. Older versions send no such message, and rejoin at once.
 //! So do two nodes that have removed each other, because neither could load from the other.
 
-use crdt_core::codec::{Reader, Writer};
 use crdt_core::holds;
+use crdt_core::kernel::codec::{Reader, Writer};
 use dd_gossip_types::{FrameError, NodeId, Time};
 
 use super::admission::Candidate;

@@ -22,8 +22,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::holds;
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
 use dd_gossip_types::rng::Rng;
 use dd_gossip_types::{FrameError, NodeId, Time};
 

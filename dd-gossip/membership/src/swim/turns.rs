@@ -16,8 +16,8 @@
 //! turn    = 18
 //! ```
 
-use crdt_core::codec::Writer;
 use crdt_core::holds;
+use crdt_core::kernel::codec::Writer;
 use dd_gossip_types::{NodeId, Side};
 
 use super::Swim;

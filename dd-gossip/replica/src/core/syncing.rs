@@ -3,7 +3,8 @@
 //! The events of a sync do not arrive in causal order. An event is *unsettled* while events that it
 //! depends on may still be missing, and the flag is set while there are any unsettled events.
 
-use crdt_core::{Context, Dot, ReplicaId, holds};
+use crdt_core::kernel::Dot;
+use crdt_core::{Context, ReplicaId, holds};
 use dd_gossip_sync::wire::unsettled::Unsettled;
 use dd_gossip_types::NodeId;
 

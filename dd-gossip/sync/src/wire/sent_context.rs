@@ -11,7 +11,7 @@
 //! context reports and syncs, which are split into frames.
 
 use crdt_core::Context;
-use crdt_core::codec::{DecodeError, Reader, Writer};
+use crdt_core::kernel::codec::{DecodeError, Reader, Writer};
 
 use crate::wire::frame::MAX_CONTEXT;
 
@@ -86,7 +86,8 @@ impl SentContext {
 
 #[cfg(test)]
 mod tests {
-    use crdt_core::{Dot, ReplicaId};
+    use crdt_core::ReplicaId;
+    use crdt_core::kernel::Dot;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! After more than a day apart, both sides keep their data and exchange none.
 
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, ReplicaId, VersionVector};
+use crdt_core::kernel::{DotStore, VersionVector};
+use crdt_core::{Context, ReplicaId};
 use dd_gossip::{Config, Replica};
 
 use super::{DAY, MINUTE, Mistake, Phase, World, each};

@@ -4,9 +4,9 @@ use std::cmp::Ordering;
 use std::hash::Hasher;
 
 use bytes::Bytes;
-use crdt_core::codec::{Reader, Writer};
-use crdt_core::kernel::{Entry, Tombstone, Unit, Value};
-use crdt_core::{Context, Dot, Name, Path, ReplicaId, VersionVector};
+use crdt_core::kernel::codec::{Reader, Writer};
+use crdt_core::kernel::{Dot, Entry, Tombstone, Unit, Value, VersionVector};
+use crdt_core::{Context, Name, Path, ReplicaId};
 use dd_gossip::{FRAME_VERSION, FrameError, NodeId, Replica, Time};
 use siphasher::sip128::{Hasher128, SipHasher24};
 

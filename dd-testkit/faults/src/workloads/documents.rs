@@ -1,12 +1,15 @@
-//! Through `Documents`: any node serves a device, a confirmed edit survives without its device, and
-//! a deleted document stays deleted.
+//! Through `Documents`: any node serves a device, a confirmed edit survives without its device, a
+//! moved card exists once, and deleted cards and documents stay deleted.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use dd_documents::{DocumentError, Documents};
-use dd_store::types::{Causal, OrSet, ReplicaId};
+use dd_store::types::{
+    Causal, LwwRegister, MovableList, OrSet, Plain, PnCounter, ReplicaId, Timestamp, record,
+};
 use dd_store::{Consistency, Store, StoreError};
 use futures::FutureExt;
 
@@ -14,7 +17,27 @@ use super::Workload;
 use super::web_sessions::{PerProcess, power_loss};
 use crate::client::{Client, Step};
 
-type Items = OrSet<u64>;
+#[derive(Clone)]
+struct CardData {
+    item: u64,
+    moves: i64,
+}
+
+record! {
+    struct Card: "card", CardView, CardEdit for CardData {
+        item: LwwRegister<u64>,
+        moves: PnCounter,
+    }
+}
+
+record! {
+    struct Items: "items", ItemsView, ItemsEdit {
+        all: OrSet<u64>,
+        /// One card for each item that is not in `removed`.
+        cards: MovableList<Card>,
+        removed: OrSet<u64>,
+    }
+}
 
 const CACHE_SIZE: usize = 1 << 20;
 const DEVICES: usize = 4;
@@ -25,6 +48,7 @@ const FAILED: &str = "a ready node failed a device's request";
 const UNSYNCED: &str = "a device did not get in sync";
 const LOST: &str = "a confirmed edit was lost with its device";
 const REVIVED: &str = "a deleted document came back";
+const WRONG_CARDS: &str = "a card is missing, duplicated or revived";
 const UNMERGED: &str = "records were left unmerged";
 
 /// As with any other call, the node may be stopping.
@@ -54,6 +78,31 @@ async fn confirm(client: &Client, store: &Store, start: Duration) -> Option<Duri
     outcome.ok().map(|()| start..=client.world().now())
 }
 
+/// Adds `item` and its card. Also moves or removes one of the first cards, as other devices do.
+fn add_card(items: &mut ItemsEdit<'_>, item: u64) {
+    let [index, first, kind] = [8, 16, 24].map(|shift| usize::from((item >> shift) as u8));
+    items.all().insert(&item);
+    let mut cards = items.cards();
+    Card::write(
+        &mut cards.insert(index % 8).1,
+        None,
+        &CardData { item, moves: 0 },
+    );
+    let Some(id) = cards.id_at(first % 3) else {
+        return;
+    };
+    let mut card = cards.get(id).expect("it has an index");
+    let before = Card::read(card.view()).expect("only this type is written");
+    if kind.is_multiple_of(4) {
+        cards.remove(id);
+        items.removed().insert(&before.item);
+    } else {
+        let moves = before.moves + 1;
+        Card::write(&mut card, Some(&before), &CardData { moves, ..before });
+        cards.move_to(id, index);
+    }
+}
+
 impl SyncedDocuments {
     fn node(&self, client: &Client, store: &Store) -> Documents<Items> {
         let open = || Documents::new(store, "document/", CACHE_SIZE);
@@ -79,7 +128,8 @@ impl SyncedDocuments {
         }
         let at = devices.len() - 1 - (item / 10) as usize % devices.len().min(DEVICES);
         let device = &mut devices[at];
-        let updated = device.update(|items| items.insert(&item));
+        let now = Timestamp::from_millis(client.world().now().as_millis() as u64);
+        let updated = device.update_at(now, |items| add_card(items, item));
         updated.expect("the item is small");
         for _ in 0..MAX_REQUESTS {
             let request = device.sync_message("server");
@@ -135,9 +185,14 @@ impl SyncedDocuments {
             Err(error) => return client.expect(false, FAILED, error),
         };
         for (item, during) in &it.confirmed {
-            let is_there = items.view().contains(item);
+            let is_there = items.view().all().contains(item);
             client.expect_unless(power_loss(client, during), is_there, LOST, (name, item));
         }
+        let (items, mut cards) = (items.view(), BTreeSet::new());
+        let is_unique = |(_, card)| Card::read(card).is_ok_and(|card| cards.insert(card.item));
+        let are_unique = items.cards().iter().all(is_unique);
+        let expected = items.all().difference(&items.removed());
+        client.expect(are_unique && expected.eq(cards), WRONG_CARDS, name);
         let unmerged = node.unmerged(name);
         client.expect(unmerged == Ok(Default::default()), UNMERGED, unmerged);
     }
@@ -146,7 +201,7 @@ impl SyncedDocuments {
 impl Workload for SyncedDocuments {
     type Session = ();
 
-    const CHECKS: &[&str] = &[FAILED, UNSYNCED, LOST, REVIVED, UNMERGED];
+    const CHECKS: &[&str] = &[FAILED, UNSYNCED, LOST, REVIVED, WRONG_CARDS, UNMERGED];
 
     async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
         let (current, item) = (self.current(), client.rng.next_u64());

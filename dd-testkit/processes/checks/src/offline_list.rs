@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use dd_extension::types::{Causal, LwwMap, ReplicaId};
+use dd_extension::types::{Causal, LwwMap, ReplicaId, Timestamp};
 use dd_testkit::free_address;
 use dd_testkit::process::Process;
 use serde_json::{Value, json};
@@ -299,7 +299,9 @@ impl Lists {
     fn older_page(&mut self, tab: &Tab, other: &Tab) -> Result<()> {
         let list = |replica, task| {
             let mut list = Causal::<LwwMap<String, bool>>::new(ReplicaId::new(replica, 1));
-            list.update(|tasks| tasks.insert(task, &false))?;
+            list.update_at(Timestamp::from_millis(1), |tasks| {
+                tasks.insert(task, &false)
+            })?;
             anyhow::Ok(Value::from(list.save()))
         };
         let (saved, posted) = (list(1, "saved")?, list(2, "posted")?);

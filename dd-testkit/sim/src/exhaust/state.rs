@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, Dot, ReplicaId, Shape};
+use crdt_core::kernel::{Dot, DotStore};
+use crdt_core::{Context, ReplicaId, Shape};
 use dd_gossip::{ClusterId, Config, Event, NodeId, Replica, Time, Timing, UpdateError};
 use siphasher::sip128::{Hasher128, SipHasher13};
 

@@ -5,7 +5,8 @@ mod round_trips;
 
 use std::time::Duration;
 
-use crdt_core::{Dot, LwwRegister};
+use crdt_core::LwwRegister;
+use crdt_core::kernel::Dot;
 use dd_gossip::{
     Config, Member, MemberState, NameError, Region, Replica, Time, Timing, UpdateError,
     carries_data,

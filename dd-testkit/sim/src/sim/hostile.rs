@@ -11,8 +11,8 @@ use std::fmt::Write as _;
 use std::ops::AddAssign;
 
 use bytes::Bytes;
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, Dot, MAX_SEQ, ReplicaId, VersionVector};
+use crdt_core::kernel::{Dot, DotStore, VersionVector};
+use crdt_core::{Context, MAX_SEQ, ReplicaId};
 use dd_gossip::{ClusterId, Config, NodeId, Replica, Time};
 use dd_testkit::Rng;
 

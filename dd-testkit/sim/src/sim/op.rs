@@ -1,9 +1,8 @@
 //! Simulated client operations and their translation into oracle events.
 
-use crdt_core::kernel::{NodeRef, ValueRef};
+use crdt_core::kernel::{Dot, NodeRef, ValueRef};
 use crdt_core::{
-    Context, Crdt, Dot, LwwRegister, MvRegister, Name, OrMap, OrSet, Path, PnCounter, ReplicaId,
-    Shape,
+    Context, Crdt, LwwRegister, MvRegister, Name, OrMap, OrSet, Path, PnCounter, ReplicaId, Shape,
 };
 use dd_gossip::{Replica, Time, Transaction, UpdateError};
 use dd_testkit::Rng;

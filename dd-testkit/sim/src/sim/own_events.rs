@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdt_core::kernel::{DotStore, ValueRef};
-use crdt_core::{Context, Dot, Path, ReplicaId, Seqs};
+use crdt_core::kernel::{Dot, DotStore, ValueRef};
+use crdt_core::{Context, Path, ReplicaId, Seqs};
 
 use crate::oracle::{Event, Kind};
 use crate::sim::op::runs_of;

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use crdt_core::codec::Writer;
+use crdt_core::kernel::codec::Writer;
 use crdt_core::kernel::{Cursor, NodeRef, Value};
 use crdt_core::{Crdt, Name};
 use dd_gossip::{FIRST_UNKNOWN_FRAME, FRAME_VERSION, UpdateError, membership_frame};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crdt_core::kernel::DotStore;
-use crdt_core::{Context, Dot, Limits, ReplicaId, Shape};
+use crdt_core::kernel::{Dot, DotStore};
+use crdt_core::{Context, Limits, ReplicaId, Shape};
 use dd_gossip::{
     ClusterId, Config, Member, MemberState, NodeId, Region, Replica, Restored, StaticMembers, Time,
     Timing, UpdateError,

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdt_core::{Context, Dot, Name, Path, ReplicaId};
+use crdt_core::kernel::Dot;
+use crdt_core::{Context, Name, Path, ReplicaId};
 use dd_sim::oracle::{Event, Kind, Oracle, Visible};
 use dd_testkit::Rng;
 

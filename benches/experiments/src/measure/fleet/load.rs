@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use dd_extension::tower::{RateLimitLayer, Sessions, WithoutMajority};
-use dd_extension::types::LwwRegister;
+use dd_extension::types::{Binary, LwwRegister};
 use dd_extension::{Budgets, Keys, Store};
 use dd_testkit::Rng;
 use http::request::Parts;
@@ -18,7 +18,8 @@ use tower_sessions::SessionStore;
 use tower_sessions::session::{Id, Record};
 
 /// The time of the write, and some padding.
-pub(super) const VALUES: Keys<LwwRegister<(SystemTime, String)>> = Keys::with_prefix("value/");
+pub(super) const VALUES: Keys<LwwRegister<(Binary<SystemTime>, String)>> =
+    Keys::with_prefix("value/");
 /// Number of keys, sessions or clients.
 pub(super) const USERS: usize = 300;
 /// Number of clients in [`Load::HotLimit`].
@@ -96,7 +97,7 @@ impl Service {
         }
         let now = SystemTime::now();
         Ok(self.store.update_together(|keys| {
-            keys.edit(&key).set(&(now, "x".repeat(VALUE_SIZE)));
+            keys.edit(&key).set(&(Binary(now), "x".repeat(VALUE_SIZE)));
             keys.expire_at(&key, Some(now + TTL));
         })?)
     }

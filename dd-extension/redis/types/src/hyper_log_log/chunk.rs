@@ -9,7 +9,7 @@
 //! concurrently, such an addition restores only its own register.
 
 use crdt_core::kernel::{Cursor, NodeRef, Value, ValueRef};
-use crdt_core::{Crdt, Name, ShapeText};
+use crdt_core::{Crdt, Name};
 
 /// Number of registers in a chunk.
 pub(super) const CHUNK_LEN: usize = 128;
@@ -39,7 +39,7 @@ impl Crdt for Chunk {
     type View<'a> = ChunkView<'a>;
     type Edit<'a> = ChunkEdit<'a>;
 
-    fn shape(out: &mut ShapeText) {
+    fn shape(out: &mut String) {
         out.push_str("redis_hll_chunk");
     }
 

@@ -6,7 +6,7 @@
 //! stale copy, and the two can only be told apart by the replica that wrote them.
 
 use crdt_core::kernel::{Cursor, NodeRef};
-use crdt_core::{Crdt, MaxRegister, OrMap, ReplicaId, ShapeText};
+use crdt_core::{Crdt, MaxRegister, OrMap, ReplicaId};
 
 use super::{Epoch, StreamGroupView};
 
@@ -18,7 +18,7 @@ impl Crdt for Authors {
     type View<'a> = Vec<ReplicaId>;
     type Edit<'a> = ();
 
-    fn shape(out: &mut ShapeText) {
+    fn shape(out: &mut String) {
         MaxRegister::<u128>::shape(out);
     }
 

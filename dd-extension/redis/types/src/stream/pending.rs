@@ -1,7 +1,7 @@
 //! Exposes the tree node of a group's pending entries, so that a server can index them.
 
 use crdt_core::kernel::{Cursor, NodeRef};
-use crdt_core::{Crdt, LwwMap, ShapeText};
+use crdt_core::{Crdt, LwwMap};
 
 use super::{Pending, StreamGroupView};
 
@@ -12,7 +12,7 @@ impl Crdt for PendingNode {
     type View<'a> = Option<NodeRef<'a>>;
     type Edit<'a> = ();
 
-    fn shape(out: &mut ShapeText) {
+    fn shape(out: &mut String) {
         LwwMap::<u128, Pending>::shape(out);
     }
 

@@ -86,8 +86,9 @@ impl Diagnosis<'_> {
             self.report(ProblemKind::TypeConflict, text, remedy);
         }
         for mismatch in &status.mismatches {
-            let remedy = "The read found nothing. That is expected if the program uses both types \
-                on purpose. Otherwise its type has changed: read the stored type too";
+            let remedy = "Reads of the key fail, and scans and subscriptions skip it. That is \
+                expected if the program uses both types on purpose. Otherwise its type has \
+                changed: read the stored type too";
             self.report(ProblemKind::TypeMismatch, mismatch.describe(), remedy)
                 .node = Some(status.replica.node.clone());
         }

@@ -19,7 +19,8 @@
 
 use std::time::Duration;
 
-use crdt_core::{Context, Dot, holds};
+use crdt_core::kernel::Dot;
+use crdt_core::{Context, holds};
 use dd_gossip_sync::wire::frame::SyncKind;
 use dd_gossip_types::{NodeId, Region, Time};
 

@@ -7,7 +7,7 @@ use std::thread::scope;
 use anyhow::{Context, Result, anyhow, ensure};
 use dd_extension::types::{Causal, Crdt, OrMap, OrSet, PnCounterMap};
 
-use super::node::{self, COUNTERS, DEEP, Deep, DeepCounters, Status};
+use super::node::{self, COUNTERS, DEEP, DEFAULT_LIMIT, Deep, DeepCounters, Status};
 use super::{Device, Nodes, id};
 
 /// The most resident memory that a node may have during a single refusal, in MiB. This is 150 MB.
@@ -37,7 +37,7 @@ pub(super) fn run(nodes: &mut Nodes) -> Result<()> {
     ];
     let mut imports = Vec::new();
     for (number, (what, is_stored, live, removed)) in cases.into_iter().enumerate() {
-        let import = Import::new(nodes, number, is_stored, live, removed)?;
+        let import = Import::new(nodes, &format!("{DEEP}{number}"), is_stored, live, removed)?;
         nodes.measure(what, &import.heads[0], &import.message, Status::Ignored)?;
         let peak = nodes.highest_peak;
         ensure!(peak < MAX_RESIDENT, "{what}: a node took {peak:.0} MiB");
@@ -55,6 +55,13 @@ pub(super) fn run(nodes: &mut Nodes) -> Result<()> {
         import.send_to_all(nodes.addresses[0]).context(*what)?;
         let peak = nodes.take_peaks()?;
         println!("{what}, {CONCURRENT_REQUESTS} at once: the node took {peak:.0} MiB.");
+    }
+
+    // The default limit is 4.2 times as high.
+    for (number, live) in [1_000_000, MAX_DECODED / 10 * 42].into_iter().enumerate() {
+        let import = Import::new(nodes, &format!("{DEFAULT_LIMIT}{number}"), true, live, 0)?;
+        let what = format!("{live} numbers, with the default limit");
+        nodes.measure(&what, &import.heads[0], &import.message, Status::Ignored)?;
     }
     Ok(())
 }
@@ -102,9 +109,9 @@ impl Import {
         })
     }
 
-    /// Syncs a device with several new documents, and lets it import `live` numbers and remove `removed`
+    /// Creates several documents from a device, and lets it import `live` numbers and remove `removed`
     /// others.
-    fn new(nodes: &Nodes, import: usize, is_stored: bool, live: u32, removed: u32) -> Result<Self> {
+    fn new(nodes: &Nodes, name: &str, is_stored: bool, live: u32, removed: u32) -> Result<Self> {
         let mut device = Device::with_value("", 0, Causal::<Deep>::new(id(0)));
         // A node without the document gets the whole value.
         let stored = u32::MAX - u32::from(is_stored)..u32::MAX;
@@ -112,10 +119,15 @@ impl Import {
         let mut heads = Vec::new();
         for document in 0..CONCURRENT_REQUESTS {
             let value = device.value.fork(id(1 + document as u64))?;
-            device = Device::with_value(&format!("{DEEP}{import}-{document}"), 0, value);
-            device.sync(nodes.addresses[0])?;
-            heads.push(device.head.clone());
+            let mut creator = Device::with_value(&format!("{name}-{document}"), 0, value);
+            creator.sync(nodes.addresses[0])?;
+            heads.push(creator.head);
         }
+        // A response of a node would tie the device to one of the documents.
+        let mut stand_in = device.value.fork(id(0xffff))?;
+        stand_in.receive("device", &device.value.sync_message("server"))?;
+        let response = stand_in.sync_response("device");
+        device.value.receive("server", &response)?;
         device
             .value
             .update(|it| Deep::change(it, 0..live + removed, true))?;

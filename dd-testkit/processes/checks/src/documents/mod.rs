@@ -3,10 +3,12 @@
 
 mod imports;
 mod node;
+pub(crate) mod upgrade;
 
 use std::fs;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
@@ -27,7 +29,7 @@ const MAX_REQUESTS: usize = 8;
 const BYSTANDER_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn run() -> Result<()> {
-    let mut nodes = Nodes::start()?;
+    let mut nodes = Nodes::start([&*std::env::current_exe()?; 3])?;
     let (addresses, is_over) = (nodes.addresses.clone(), AtomicBool::new(false));
     scope(|scope| {
         let bystander = scope.spawn(|| keep_syncing(&addresses, &is_over));
@@ -105,6 +107,7 @@ fn runaway(nodes: &mut Nodes) -> Result<()> {
                 is_measured = true;
             }
             Status::TooLarge => break,
+            Status::OtherDocument => bail!("the device was refused"),
         }
     }
     let mut newcomer = Device::new("runaway", 1);
@@ -216,7 +219,7 @@ impl<T: Crdt> Device<T> {
         for _ in 0..MAX_REQUESTS {
             let message = self.value.sync_message("server");
             let (status, response) = node::request(address, &self.head, &message)?;
-            if status != Status::TooLarge {
+            if matches!(status, Status::Stored | Status::Ignored) {
                 self.value.receive("server", &response)?;
             }
             if status != Status::Stored || !self.value.needs_sync("server") {
@@ -242,11 +245,12 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn start() -> Result<Self> {
+    /// Starts a node with each of `programs`.
+    fn start(programs: [&Path; 3]) -> Result<Self> {
         let (mut processes, mut addresses, mut seed) = (Vec::new(), Vec::new(), None);
-        for name in ["a", "b", "c"] {
+        for (name, program) in ["a", "b", "c"].into_iter().zip(programs) {
             let (listen, devices) = (free_address()?, free_address()?);
-            let mut command = node_command(std::env::current_exe()?);
+            let mut command = node_command(program);
             command.args(["documents-node", name]);
             command.args(
                 [listen, devices]

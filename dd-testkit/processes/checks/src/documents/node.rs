@@ -12,7 +12,7 @@ use clap::Args;
 use dd_extension::documents::{DocumentError, Documents};
 use dd_extension::types::{Crdt, OrMap, OrSet, PnCounterMap};
 use dd_extension::{
-    Cluster, ClusterConfig, Consistency, DistributedData, Identity, Store, StoreConfig,
+    Cluster, ClusterConfig, Consistency, DistributedData, Identity, Key, Store, StoreConfig,
 };
 use tokio::runtime::{Handle, Runtime};
 
@@ -27,6 +27,8 @@ type Eight<T> = Two<Two<Two<Two<T>>>>;
 type Two<T> = OrMap<u8, OrMap<u8, T>>;
 /// The start of the names of the documents that have the type [`Deep`].
 pub(super) const DEEP: &str = "deep-";
+/// Like [`DEEP`], for the documents that have the default size limit.
+pub(super) const DEFAULT_LIMIT: &str = "default-";
 /// The name of the document that has the type [`DeepCounters`].
 pub(super) const COUNTERS: &str = "counters";
 
@@ -42,6 +44,8 @@ pub(super) enum Status {
     Ignored,
     /// The request was not answered, because of its length or its names.
     TooLarge,
+    /// The request was not answered, because the copy belongs to another document.
+    OtherDocument,
 }
 
 /// Sends `message` to the node at `address`, and returns the status and the rest of the response.
@@ -55,7 +59,12 @@ pub(super) fn request(
     stream.shutdown(Shutdown::Write)?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response)?;
-    let all = [Status::Stored, Status::Ignored, Status::TooLarge];
+    let all = [
+        Status::Stored,
+        Status::Ignored,
+        Status::TooLarge,
+        Status::OtherDocument,
+    ];
     match response
         .split_first()
         .and_then(|(it, rest)| Some((all.get(usize::from(*it))?, rest)))
@@ -65,7 +74,7 @@ pub(super) fn request(
     }
 }
 
-/// Run one node of `documents`. Answers each line of input with the bytes that it has sent to peers
+/// Run one node of `documents`. Carries out each line of input, and prints the bytes sent to peers
 #[derive(Debug, Args)]
 pub(crate) struct DocumentsNode {
     name: String,
@@ -82,16 +91,20 @@ impl DocumentsNode {
         let (listener, handle) = (TcpListener::bind(self.devices)?, runtime.handle().clone());
         let deep = Documents::new(&store, "deep/", CACHE_SIZE).with_max_size(MAX_SIZE);
         let counters = Documents::new(&store, "counters/", CACHE_SIZE).with_max_size(MAX_SIZE);
-        let service = (store.clone(), boards, deep, counters);
+        let default = Documents::new(&store, "default/", CACHE_SIZE);
+        let service = (store.clone(), boards.clone(), [deep, default], counters);
         spawn(move || {
             for stream in listener.incoming() {
-                let ((store, boards, deep, counters), handle) = (service.clone(), handle.clone());
+                let (store, boards, [deep, default], counters) = service.clone();
+                let handle = handle.clone();
                 let serve = move || {
                     let mut stream = stream?;
                     let (mut reader, mut head) = (BufReader::new(&stream), String::new());
                     reader.read_line(&mut head)?;
                     let (status, response) = if head.starts_with(DEEP) {
                         respond::<Deep>(&handle, &deep, &head, reader)?
+                    } else if head.starts_with(DEFAULT_LIMIT) {
+                        respond::<Deep>(&handle, &default, &head, reader)?
                     } else if head.starts_with(COUNTERS) {
                         respond::<DeepCounters>(&handle, &counters, &head, reader)?
                     } else {
@@ -104,7 +117,14 @@ impl DocumentsNode {
             }
         });
         for line in std::io::stdin().lines() {
-            line?;
+            match Vec::from_iter(line?.splitn(3, ' '))[..] {
+                [""] => {}
+                ["adopt", name, old_key] => boards.adopt(name, old_key)?,
+                ["copy", from, to] => runtime.block_on(boards.merge(to, &boards.save(from)?))?,
+                ["export", name, file] => std::fs::write(file, boards.save(name)?)?,
+                ["lose", name] => _ = store.delete(&Key::<()>::of(format!("board/{name}")))?,
+                ref order => bail!("unknown order {order:?}"),
+            }
             runtime.block_on(store.confirmed_seen(Consistency::All))?;
             let sent = store.status()?.replica.counts.sent;
             println!(
@@ -143,6 +163,7 @@ fn respond<T: Crdt>(
     }
     match runtime.block_on(boards.sync(name, device, &request)) {
         Err(DocumentError::TooLarge { .. }) => {}
+        Err(DocumentError::OtherDocument) => return Ok((Status::OtherDocument, Vec::new())),
         response => return Ok((Status::Stored, response?)),
     }
     match runtime.block_on(boards.sync_read_only(name, device, &request)) {

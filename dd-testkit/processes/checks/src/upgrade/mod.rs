@@ -24,6 +24,7 @@ use dd_processes::LAST_RELEASE;
 use dd_processes::cargo::{Profile, build};
 use dd_processes::cluster::{Cluster, NODES, PollTimeout, Settings, fetch_json, info};
 
+use crate::documents;
 use crate::service::{self, Programs};
 use load::{Load, Ready, Tally, send};
 use package::OptionsFile;
@@ -43,7 +44,7 @@ const FILL_BATCH: usize = 50;
 ///
 /// Checks that no confirmed write is lost, no deleted key returns, counters and TTLs are right,
 /// ready nodes answer every command, the primary ports serve, and the nodes converge. Also checks
-/// that web sessions survive, and that `expire-all` replaces an idle timeout.
+/// that web sessions and documents survive, and that `expire-all` replaces an idle timeout.
 #[derive(Debug, Args)]
 pub(crate) struct Upgrade {
     /// The Git revision to upgrade from. Its dd-node is built once, and kept in target/upgrade
@@ -62,7 +63,7 @@ pub(crate) struct Upgrade {
         value_enum,
         value_delimiter = ','
     )]
-    #[arg(default_values = ["sessions", "disks", "memory", "package"])]
+    #[arg(default_values = ["sessions", "documents", "disks", "memory", "package"])]
     setups: Vec<Setup>,
     /// First upgrade that commit's `service` example with its manifests, and roll it back. Needs
     /// root, and 0.1.8 or later
@@ -99,6 +100,8 @@ pub(crate) struct Upgrade {
 enum Setup {
     /// The nodes are the `web_service` example, whose users log in and out. Needs 0.1.8 or later
     Sessions,
+    /// Devices sync their documents through nodes of both versions. Needs 0.1.8 or later
+    Documents,
     /// Each node has a data directory
     Disks,
     /// No node has a data directory
@@ -152,6 +155,7 @@ impl Upgrade {
             println!("Setup: {setup:?}");
             let outcome = match setup {
                 Setup::Sessions => self.run_web_service(profile),
+                Setup::Documents => self.run_documents(profile),
                 Setup::Disks | Setup::Memory | Setup::Package => self.run_nodes(setup, profile),
             };
             outcome.with_context(|| format!("the setup {setup:?}"))?;
@@ -166,6 +170,14 @@ impl Upgrade {
             (Some(_), None) => bail!("pass --old-web-service too, or choose others with --setup"),
         };
         sessions::up_and_down(&old, &build("web_service", profile)?)
+    }
+
+    fn run_documents(&self, profile: Profile) -> Result<()> {
+        ensure!(
+            self.old.is_none(),
+            "this needs a revision: choose others with --setup"
+        );
+        documents::upgrade::run(&release::process_checks(&self.commit, profile)?)
     }
 
     fn run_nodes(&self, setup: Setup, profile: Profile) -> Result<()> {

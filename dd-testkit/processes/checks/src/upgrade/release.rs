@@ -29,6 +29,12 @@ pub(super) fn web_service(revision: &str, profile: Profile) -> Result<PathBuf> {
     Ok(web_service)
 }
 
+/// Returns the `process-checks` program of `revision`, which can run a node for documents.
+pub(super) fn process_checks(revision: &str, profile: Profile) -> Result<PathBuf> {
+    let [checks] = programs(revision, profile, [("--bin", "process-checks")])?;
+    Ok(checks)
+}
+
 /// Returns the path of each of `targets`, which are Cargo's option for its kind, and its name.
 fn programs<const N: usize>(
     revision: &str,

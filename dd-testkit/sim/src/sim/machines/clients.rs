@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crdt_core::{Dot, OrSet, PnCounter};
+use crdt_core::kernel::Dot;
+use crdt_core::{OrSet, PnCounter};
 use dd_gossip::{Replica, Time, Transaction, UpdateError};
 
 use crate::sim::machines::history::Command;
