@@ -25,6 +25,7 @@ mod feeding;
 mod former_names;
 mod frame_loss;
 mod golden;
+mod guests;
 mod hostile;
 mod intake;
 mod joining;

@@ -39,6 +39,12 @@ impl Peer {
     pub(crate) fn is_unconnected_member(&self) -> bool {
         self.must_answer() && (!self.has_said_hello() || self.is_reader())
     }
+
+    /// Returns `true` if the peer gets our events and can pass them on to a member, although no
+    /// decision waits for it. That is usually a new node that is not a member yet.
+    pub(crate) fn is_guest(&self) -> bool {
+        self.has_said_hello() && !self.must_answer() && !self.is_reader()
+    }
 }
 
 /// Evidence from the failure detector. All are `false` for a peer that is not in the member list.
