@@ -87,8 +87,10 @@ fn scan(client: &mut Client, cursor: &str) -> (String, String) {
     (reply.split('"').nth(1).unwrap().to_owned(), reply)
 }
 
-/// Adds the jobs `numbers`, and waits until they have expired. The node deletes them a little later.
+/// Adds the jobs `numbers`, and waits until `DBSIZE` no longer counts them. A writer that outruns
+/// expiry makes the collection grow, and then a scan need not end.
 fn add_expired(client: &mut Client, numbers: Range<usize>) {
+    let size = client.ask("DBSIZE");
     let script = format!(
         "for n = {}, {} do redis.call('SET', string.format('job:%09d', n), 'v', 'PX', 1) end",
         numbers.start,
@@ -96,16 +98,17 @@ fn add_expired(client: &mut Client, numbers: Range<usize>) {
     );
     let reply = client.ask(&format!("EVAL \"{script}\" 0"));
     assert!(!reply.starts_with('-'), "{reply}");
-    let last = format!("EXISTS job:{:09}", numbers.end - 1);
-    while client.ask(&last) != ":0" {}
+    wait_until("the keys to expire", || client.ask("DBSIZE") == size);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_scan_overtakes_a_writer_whose_keys_expire() {
     /// More than one call skips.
     const ADDED: usize = 1200;
-    let served = Served::alone().await;
-    let client = &mut served.connect();
+    // The keys stay in the tree while a member is away.
+    let mut pair = Pair::start().await;
+    pair.partition();
+    let client = &mut pair.a;
     client.ask("SET user:1 v");
     let mut cursor = "0".to_owned();
     for call in 0..20 {
@@ -127,7 +130,6 @@ async fn a_scan_keeps_its_pages_after_many_expired_keys() {
     let client = &mut pair.a;
     send(client, "MSET", "{} v", 20 * SIZE..20 * SIZE + 100);
     add_expired(client, 0..5 * SIZE);
-    wait_until("the keys to expire", || client.ask("DBSIZE") == ":100");
     let (mut cursor, mut reply) = scan(client, "0");
     let mut pages = vec![reply.matches("job:").count()];
     while cursor != "0" {
