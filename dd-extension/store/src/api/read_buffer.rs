@@ -42,21 +42,22 @@ pub(super) fn read<T: Crdt, R>(
         buffer.shape.clear();
         T::shape(&mut buffer.shape);
     }
-    let result = buffer.copy(store, key).map(|node| read(T::view(node)));
+    let result = read(T::view(buffer.copy(store, key)?));
     buffer.node.release();
     BUFFER.try_with(|kept| kept.set(Some(buffer))).unwrap_or(());
-    result
+    Ok(result)
 }
 
 impl ReadBuffer {
     /// Copies the value at `key`. This is not generic, so it is only compiled once.
     fn copy(&mut self, store: &Inner, key: &[u8]) -> Result<Option<NodeRef<'_>>, StoreError> {
         let (shape, buffer) = (self.shape.as_bytes(), &mut self.node);
-        store.if_loaded(move || {
-            store.look_up(key, shape, OnMismatch::Report, move |stored| {
-                stored.check_type()?;
-                Ok(stored.visible().map(move |node| buffer.copy(node)))
-            })
-        })?
+        // `if_loaded` would move the large result twice more.
+        let load = store.last_load()?;
+        store.look_up(key, shape, OnMismatch::Report, move |stored| {
+            store.check_no_load_since(load)?;
+            stored.check_type()?;
+            Ok(stored.visible().map(move |node| buffer.copy(node)))
+        })
     }
 }

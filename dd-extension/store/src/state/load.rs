@@ -50,7 +50,7 @@ impl Inner {
     #[inline]
     pub(crate) fn check_loaded(&self) -> Result<(), StoreError> {
         match self.is_loading() {
-            true => Err(StoreError::NotReady),
+            true => not_ready(),
             false => Ok(()),
         }
     }
@@ -68,7 +68,7 @@ impl Inner {
     #[inline]
     pub(crate) fn last_load(&self) -> Result<LastLoad, StoreError> {
         match self.lifecycle.loads.get() {
-            count if count % 2 == 1 => Err(StoreError::NotReady),
+            count if count % 2 == 1 => not_ready(),
             count => Ok(LastLoad(count)),
         }
     }
@@ -78,7 +78,13 @@ impl Inner {
     pub(crate) fn check_no_load_since(&self, before: LastLoad) -> Result<(), StoreError> {
         match self.lifecycle.loads.get() == before.0 {
             true => Ok(()),
-            false => Err(StoreError::NotReady),
+            false => not_ready(),
         }
     }
+}
+
+/// Keeps the construction of the error out of the path of a successful read.
+#[cold]
+fn not_ready<T>() -> Result<T, StoreError> {
+    Err(StoreError::NotReady)
 }
