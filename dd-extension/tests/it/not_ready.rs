@@ -231,6 +231,32 @@ mod slow {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_retry_fails_if_a_whole_reset_fell_into_its_pause() {
+        let mut cluster = with_grace_period().await;
+        let (c, level) = (cluster.store("c"), Consistency::majority());
+        outlast_grace_period(&mut cluster).await;
+        cluster.isolate("c");
+        c.update(&BANS, |bans| bans.insert("eve")).unwrap();
+        assert!(c.confirmed(level).await.is_err());
+        cluster.heal();
+        let (began, before) = (Instant::now(), c.replica_id());
+        while c.replica_id() == before || !c.is_ready() {
+            assert!(began.elapsed() < MAX_WAIT);
+            sleep(10 * MS).await;
+        }
+        assert_eq!(c.read(&BANS, |it| it.contains("eve")), Ok(false));
+        let refusal = Err(StoreError::NotReady.into());
+        assert_eq!(c.confirmed(level).await, refusal);
+        assert_eq!(c.confirmed_seen(level).await, refusal);
+        assert_eq!(c.confirmed_by(2, SECOND).await, refusal);
+
+        let ban = c.update_at(level, &BANS, |bans| bans.insert("eve"));
+        assert!(ban.unwrap().await.is_ok());
+        sleep(30 * SECOND).await;
+        assert_eq!(c.confirmed(level).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn no_node_is_counted_for_a_write_that_a_reset_has_discarded() {
         let mut cluster = with_grace_period().await;
         let c = cluster.store("c");

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use crdt_core::Crdt;
-use dd_gossip::Consistency;
+use dd_gossip::{Consistency, Replica};
 
 use crate::api::Store;
 use crate::api::quorum::BarrierError;
@@ -85,9 +85,9 @@ impl Store {
         let value = Some(self.update(key, update)?);
         let store = self.clone();
         let confirmed = Box::pin(async move {
-            store.confirmed(consistency).await?;
-            // A reset before the first poll may have discarded the update.
-            Ok(store.inner.check_no_load_since(loaded)?)
+            store.check()?;
+            let begin = Replica::begin_confirm_at;
+            store.confirm(loaded, consistency, begin).await
         });
         Ok(UpdateAt { value, confirmed })
     }

@@ -2,13 +2,17 @@
 //!
 //! The driver's timer fires all of them, because a caller may wait on another runtime or on none.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dd_gossip::{Confirm, NodeId, Refresh, Replica, Time};
 use parking_lot::Mutex;
 
 use crate::state::diagnostics::BarrierCounts;
+use crate::state::load::LastLoad;
+
+/// Maximum pause between a write barrier that has failed and a call that counts as its retry.
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// The state that all barriers of a store share.
 #[derive(Debug)]
@@ -17,6 +21,7 @@ pub(crate) struct Barriers {
     pub(crate) timeout: Duration,
     pub(crate) deadlines: Deadlines,
     pub(crate) counts: Mutex<BarrierCounts>,
+    pub(crate) retries: Retries,
 }
 
 impl Barriers {
@@ -25,7 +30,29 @@ impl Barriers {
             timeout,
             deadlines: Deadlines::default(),
             counts: Mutex::default(),
+            retries: Retries::default(),
         }
+    }
+}
+
+/// The write barriers that have timed out or were cancelled, and that their callers may retry.
+///
+/// A barrier does not know which writes its caller means. If a whole reset fits between two attempts,
+/// the second one would succeed for writes that are gone.
+#[derive(Debug, Default)]
+pub(crate) struct Retries(Mutex<BTreeMap<LastLoad, Time>>);
+
+impl Retries {
+    /// Records that a barrier for writes since `loaded` has failed.
+    pub(crate) fn record(&self, loaded: LastLoad, now: Time) {
+        self.0.lock().insert(loaded, now + MAX_RETRY_PAUSE);
+    }
+
+    /// Returns the earliest load whose writes a barrier that begins `now` may be meant to confirm.
+    pub(crate) fn earliest(&self, now: Time) -> Option<LastLoad> {
+        let mut expected = self.0.lock();
+        expected.retain(|_, until| now <= *until);
+        expected.keys().next().copied()
     }
 }
 

@@ -26,7 +26,7 @@ impl LoadCounter {
 }
 
 /// See [`Inner::last_load`].
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LastLoad(u64);
 
 impl Inner {
