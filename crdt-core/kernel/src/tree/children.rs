@@ -436,6 +436,30 @@ impl<'a> Iter<'a> {
         }
     }
 
+    /// Skips the next children of both current blocks for as long as they have the same bytes. An edit
+    /// copies a whole block, so most children of two versions of it do.
+    pub(crate) fn skip_identical(&mut self, other: &mut Self) {
+        if let Position::BTree {
+            block: Some((here, at)),
+            ..
+        } = &mut self.at
+            && let Position::BTree {
+                block: Some((there, other_at)),
+                ..
+            } = &mut other.at
+            && self.tables.is_same(other.tables)
+        {
+            while *at < here.len()
+                && *other_at < there.len()
+                && here.cell(*at).is_identical(there.cell(*other_at))
+                && here.name(*at) == there.name(*other_at)
+            {
+                *at += 1;
+                *other_at += 1;
+            }
+        }
+    }
+
     /// Skips the next branch without reading it if both iterators share it. Returns whether it did.
     pub(crate) fn skip_shared(&mut self, other: &mut Self) -> bool {
         self.leave_block();
@@ -593,6 +617,6 @@ mod tests {
         let after = write(&mut [7, 50_000, 99_999].into_iter(), 2);
         let mut differences = after.children().differences(before.children());
         assert_eq!(differences.by_ref().count(), 3);
-        assert!(differences.steps < 2_000, "{}", differences.steps);
+        assert!(differences.steps < 600, "{}", differences.steps);
     }
 }
