@@ -2,6 +2,7 @@
 
 use std::mem::discriminant;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use crdt_core::{ReplicaId, holds};
@@ -44,6 +45,8 @@ pub(crate) struct Candidate {
     pub(crate) broken_link: watch::Sender<Option<TermId>>,
     /// When this process last resigned because other nodes could not forward to it.
     pub(crate) handed_over_at: Mutex<Option<Instant>>,
+    /// Whether the host no longer has the address that this node advertises.
+    pub(crate) is_address_lost: AtomicBool,
     pub(crate) authenticator: Option<Box<dyn Authenticator>>,
 }
 
@@ -58,6 +61,7 @@ impl Candidate {
             status: Arc::default(),
             broken_link: watch::Sender::default(),
             handed_over_at: Mutex::default(),
+            is_address_lost: AtomicBool::new(false),
             authenticator: None,
         }
     }
@@ -147,6 +151,14 @@ impl Candidate {
                 None
             }
         }
+    }
+
+    /// Returns true if there are other members, and they have no address to forward their clients to.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        let is_other = |it: &Member| it.state.is_member() && it.node != *self.store.node();
+        self.is_address_lost.load(Ordering::Relaxed)
+            && self.store.election_members().iter().any(is_other)
+            && holds!("primary-needs-its-address")
     }
 
     /// Returns true if other nodes would refuse to forward their clients to this one.

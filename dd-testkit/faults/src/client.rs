@@ -24,6 +24,10 @@ const RECENT_WRITES: usize = 100;
 
 /// The code of the error with which a node turns clients away while it starts or stops.
 pub(crate) const LOADING: &str = "LOADING";
+/// The code of the error with which a node refuses writes while no disk works.
+pub(crate) const MISCONF: &str = "MISCONF";
+/// How long a node may still reply [`MISCONF`] after its disk has recovered.
+const MISCONF_DELAY: Duration = Duration::from_secs(3);
 const NOT_SERVED: &str = "a ready node did not serve a command";
 const WAIT_FAILED: &str = "connected nodes did not confirm a write";
 const WAIT_LIED: &str = "WAIT counted a node that lacks the write";
@@ -166,6 +170,16 @@ impl Client {
             Value::Error(error) => Some(error.clone()),
             _ => None,
         });
+        if error.as_ref().is_some_and(|it| it.contains(MISCONF)) {
+            let excuse = self.sick_disk(start.saturating_sub(MISCONF_DELAY));
+            let example = (self.node, &error);
+            self.world()
+                .expect_unless(excuse, false, NOT_SERVED, example);
+            // The commands that add no data have run, so the step has an unknown outcome.
+            if replies.len() > 1 {
+                return Err(Interrupted::Disconnected);
+            }
+        }
         self.connection = Some((process, connection));
         match error {
             Some(error) => Err(Interrupted::Refused(error)),

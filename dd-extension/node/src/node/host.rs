@@ -34,6 +34,13 @@ impl HostWatch {
         *known = found;
     }
 
+    pub(crate) fn is_address_lost(&self) -> bool {
+        let problems = self.problems.lock();
+        problems
+            .iter()
+            .any(|it| it.kind == ProblemKind::AddressLost)
+    }
+
     fn lost_address(&self, cluster: &Cluster) -> Option<Problem> {
         let (local, members) = (cluster.node(), cluster.members());
         let own = members.iter().find(|member| member.node == *local);

@@ -265,6 +265,9 @@ impl Running {
             // A slow file system must not stall the node's clients.
             let checked = spawn_blocking(move || {
                 node.host.check(&node.cluster, &node.store);
+                if let Some(redis) = &node.servers.lock().redis {
+                    redis.set_address_lost(node.host.is_address_lost());
+                }
                 node.report_changed_credentials();
             });
             if let Err(error) = checked.await {

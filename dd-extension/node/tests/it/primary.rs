@@ -133,6 +133,35 @@ pub(crate) fn agreed_primary(nodes: &[Node]) -> usize {
     index.unwrap()
 }
 
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_new_client_of_any_node_can_kill_a_slow_script() {
+        let nodes = start_cluster("127.0.0.1:0");
+        let primary = agreed_primary(&nodes);
+        let is_killed_through = |node: &Node| {
+            let mut runner = logged_in(&nodes[primary].primary).unwrap();
+            let script: [&[u8]; _] = [b"EVAL", b"while true do end", b"0"];
+            runner.send(&dd_testkit::redis::request(&script)).unwrap();
+            let mut writer = logged_in(&nodes[primary].redis).unwrap();
+            let is_busy = (0..100).any(|_| writer.ask("INCR n").unwrap().starts_with("-BUSY"));
+            let mut killer = logged_in(&node.primary).unwrap();
+            for step in ["SELECT 1", "CLIENT SETNAME killer"] {
+                assert_eq!(killer.ask(step).unwrap(), "+OK");
+            }
+            let has_killed = killer.ask("SCRIPT KILL").unwrap() == "+OK";
+            assert!(runner.reply().unwrap().starts_with("-ERR"));
+            is_busy && has_killed
+        };
+        for node in [primary, (primary + 1) % 3] {
+            // On a busy machine, the script can reach its time limit first.
+            wait_until("the script is killed", || is_killed_through(&nodes[node]));
+        }
+        assert_eq!(nodes[0].ask("INCR id").unwrap(), ":1");
+    }
+}
+
 #[test]
 fn every_node_leads_to_the_primary_and_reports_it() {
     let nodes = start_cluster("127.0.0.1:0");

@@ -76,6 +76,11 @@ impl ErrorReply {
     pub const LOADING: Self = Self::from_static(
         "LOADING the node is catching up with the others: try again, or use another node",
     );
+    /// No member can write to its disk.
+    pub const DISKS_FAIL: Self = Self::from_static(
+        "MISCONF no member can write to its disk, so commands that add data are refused: free disk \
+         space or repair a disk",
+    );
     /// Clients match on this text, so it must be the same as in Redis.
     pub const OUT_OF_MEMORY: Self =
         Self::from_static("OOM command not allowed when used memory > 'maxmemory'.");

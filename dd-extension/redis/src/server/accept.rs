@@ -18,6 +18,7 @@ use crate::config::certificate::TlsConfig;
 use crate::server::SWEEP_INTERVAL;
 use crate::server::accepted::Accepted;
 use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED};
+use crate::server::disk_watch::watch_disks;
 use crate::server::primary_port::PrimaryPort;
 use crate::state::client_limits::{ClientLimit, KEEPALIVE_TIME};
 use crate::state::clients::canonical;
@@ -48,6 +49,7 @@ pub(super) async fn accept(
             .tasks
             .spawn(watch_for_primary(Arc::clone(&shared))),
     };
+    connections.tasks.spawn(watch_disks(Arc::clone(&shared)));
     let must_stop = shared.primary.as_ref().map(|it| it.must_stop_listening());
     let mut primary_port = primary_port.map(|port| port.listener).zip(must_stop);
     let accept_warnings = LogThrottle::default();

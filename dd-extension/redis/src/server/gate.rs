@@ -24,6 +24,7 @@ pub(super) fn needs_admission(session: &Session, requests: &mut Requests, reply:
         && (!admits(gate, session, &requests.argv())
             || !(reply.bytes().is_empty() && session.held.is_empty())
                 && session.skips_fence(&requests.argv()))
+        && !session.overtakes_script(&requests.argv(), reply)
 }
 
 /// Waits until the next buffered command may run, or has come closer to that. The caller checks

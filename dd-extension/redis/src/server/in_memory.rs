@@ -15,6 +15,7 @@ use crate::config::RedisConfig;
 use crate::scripts::Scripts;
 use crate::server::SWEEP_INTERVAL;
 use crate::server::connection::serve;
+use crate::server::disk_watch::watch_disks;
 use crate::server::gate::within_term;
 use crate::state::clients::Socket;
 use crate::state::session::Session;
@@ -46,6 +47,11 @@ pub async fn serve_ports_in_memory(
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);
     let mut connections = JoinSet::new();
+    let disks = watch_disks(Arc::clone(&shared));
+    connections.spawn(dd_host::inherit(async {
+        disks.await;
+        Ok(())
+    }));
     let mut sweep = interval(SWEEP_INTERVAL);
     let mut last_id = 0;
     loop {

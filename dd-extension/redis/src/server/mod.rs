@@ -8,6 +8,7 @@ mod client_io;
 mod client_limit;
 mod connection;
 mod counted;
+mod disk_watch;
 mod finish;
 mod gate;
 pub(crate) mod in_memory;
@@ -146,6 +147,14 @@ impl RedisServer {
         let primary = self.shared.upgrade().and_then(|it| it.primary.clone());
         if let Some(primary) = primary {
             primary.stop().await;
+        }
+    }
+
+    /// See [`Primary::set_address_lost`](dd_primary::Primary::set_address_lost).
+    #[doc(hidden)]
+    pub fn set_address_lost(&self, is_lost: bool) {
+        if let Some(primary) = self.shared.upgrade().and_then(|it| it.primary.clone()) {
+            primary.set_address_lost(is_lost);
         }
     }
 

@@ -101,6 +101,33 @@ fn a_primary_whose_certificate_has_expired_hands_over_and_campaigns_last() {
 }
 
 #[test]
+fn a_node_without_its_address_resigns_and_does_not_campaign() {
+    with_primary(Scenario::new(3), async |cluster| {
+        cluster.set_address_lost(0, true);
+        cluster.wait(4).await;
+        assert_eq!(cluster.primary_of(2), Some((1, 2)));
+        assert_eq!(ask(cluster, 0, "INCR id").await.item(), 1);
+        (1..3).for_each(|node| cluster.set_address_lost(node, true));
+        cluster.wait(20).await;
+        assert_eq!(cluster.primary_of(0), None);
+        cluster.set_address_lost(2, false);
+        cluster.wait(3).await;
+        assert_eq!(cluster.primary_of(0), Some((2, 3)));
+        assert_eq!(ask(cluster, 0, "INCR id").await.item(), 2);
+    });
+}
+
+#[test]
+fn the_only_member_stays_the_primary_without_its_address() {
+    Scenario::new(1).run(async |cluster| {
+        cluster.open_primary_ports();
+        cluster.set_address_lost(0, true);
+        cluster.wait(10).await;
+        assert_eq!(ask(cluster, 0, "INCR id").await.item(), 1);
+    });
+}
+
+#[test]
 fn a_primary_only_hands_over_once_another_certificate_is_valid() {
     with_primary(Scenario::new(3), async |cluster| {
         let mut client = admitted(cluster, 2).await;

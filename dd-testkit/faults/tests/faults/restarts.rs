@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dd_fault_test::{Scenario, Script};
+use dd_fault_test::{Scenario, Script, Value};
 use dd_host::inherit;
 use dd_store::types::PnCounter;
 use dd_store::{Consistency, Key, Member, MemberState, ProblemKind, Store};
@@ -161,7 +161,14 @@ fn full_disks_are_reported_and_a_rolling_restart_keeps_the_writes() {
             for node in 0..3 {
                 assert_eq!(is_reported(cluster, node).await, full == 2, "n{node}");
             }
+            cluster.wait(2).await;
+            for node in 0..3 {
+                let reply = cluster.try_call(node, "SET spare 1").await;
+                let is_refused = matches!(&reply, Value::Error(it) if it.starts_with("MISCONF"));
+                assert_eq!(is_refused, full == 2, "n{node}: {reply:?}");
+            }
         }
+        assert_eq!(cluster.call(0, "DEL spare").await.item(), 1);
         for node in 0..3 {
             cluster.stop(node).await;
             cluster.start(node);
@@ -172,6 +179,8 @@ fn full_disks_are_reported_and_a_rolling_restart_keeps_the_writes() {
         for node in 0..3 {
             cluster.repair_disk(node).await;
             assert!(!is_reported(cluster, node).await, "n{node}");
+            cluster.wait(1).await;
+            cluster.call(node, "SET spare 2").await;
         }
     });
 }

@@ -26,6 +26,7 @@ pub(crate) fn run() -> Result<()> {
     }
     let program = build("dd-node", Profile::Tests)?;
     lost_address(&program).context("a lost address")?;
+    primary_without_address(&program).context("a primary without its address")?;
     shrunk_memory(&program).context("less memory")?;
     no_inodes(&program).context("exhausted inodes")?;
     println!("The node has reported each change of its host.");
@@ -52,6 +53,35 @@ fn lost_address(program: &Path) -> Result<()> {
         behind_nat.problem("address_lost")?.is_none(),
         "a NAT is reported"
     );
+    Ok(())
+}
+
+/// Takes the address away from the primary of three nodes, whose clients must then reach another.
+fn primary_without_address(program: &Path) -> Result<()> {
+    const SCRIPT: &str = r#"
+        ip link set lo up
+        trap 'kill $(jobs -p); wait' EXIT
+        for n in 1 2 3; do ip address add 10.9.0.$n/32 dev lo; done
+        for n in 1 2 3; do
+            "$0" --secret-file secret --node n$n --nodes 3 --in-memory --listen 0.0.0.0:740$n \
+                --advertise 10.9.0.$n:740$n --seed 10.9.0.1:7401,10.9.0.2:7402,10.9.0.3:7403 \
+                --redis 127.0.0.1:638$n --redis-primary 0.0.0.0:648$n </dev/null &>n$n.log &
+        done
+        primary() { redis-cli -p 648$1 info replication 2>&1 | grep -oP 'primary_node:n\K.'; }
+        eventually() { until "$@"; do ((SECONDS < 60)) || { cat n?.log; exit 1; }; sleep 0.2; done; }
+        is_served() { old=$(primary 1); }
+        eventually is_served
+        ip address delete 10.9.0.$old/32 dev lo
+        eventually grep -q 'no longer the primary.*has lost the address' n$old.log
+        has_moved() { new=$(primary $((old % 3 + 1))) && [ $new != $old ]; }
+        eventually has_moved
+    "#;
+    let folder = tempfile::tempdir()?;
+    std::fs::write(folder.path().join("secret"), "0123456789abcdef".repeat(2))?;
+    let mut command = node_command("unshare");
+    command.args(["--net", "bash", "-c", SCRIPT]).arg(program);
+    let status = command.current_dir(&folder).status()?;
+    ensure!(status.success(), "the primary has not moved");
     Ok(())
 }
 

@@ -152,6 +152,17 @@ impl ByteStore {
         Ok(DiskStatus::of(store, &store.replica.blocking_read()))
     }
 
+    /// Returns whether the disks of all running members are known to fail.
+    pub async fn do_all_disks_fail(&self) -> bool {
+        let store = &self.0.inner;
+        if store.is_reader || !store.disk.as_ref().is_some_and(|disk| disk.is_sick()) {
+            return false;
+        }
+        let _permit = store.replica.permit().await;
+        let status = self.0.status();
+        status.is_ok_and(|it| it.failing_disks().iter().all(|fails| *fails == Some(true)))
+    }
+
     /// Returns whether the store is stopped.
     pub fn is_stopped(&self) -> bool {
         self.0.inner.is_stopped()

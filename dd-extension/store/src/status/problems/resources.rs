@@ -7,9 +7,9 @@ use dd_gossip::{ExpiredValuesKept, MemberState};
 
 use super::departures::explain_awaited;
 use super::{Diagnosis, ProblemKind, capitalize, format_duration};
-use crate::CertificateState;
 use crate::api::Store;
 use crate::state::memory::policy::{EVICTION_PERCENT, LOW_PERCENT, MAX_DATA_IN_CEILING};
+use crate::{CertificateState, StoreStatus};
 
 /// How long the deletion of data files by another program stays in the problem list. The cause may
 /// be a cleanup job that runs again the next day.
@@ -116,23 +116,8 @@ impl Diagnosis<'_> {
 
     /// Reports that recent writes are on no disk. Disks of the same size fill up together.
     pub(super) fn check_persistence(&mut self) {
-        let (status, local) = (self.status, self.local());
-        // For each running member, whether its disk fails, if we know.
-        let fails: Vec<Option<bool>> = status
-            .members
-            .iter()
-            .filter(|member| member.state.is_alive())
-            .map(|member| match member.node == *local {
-                true => status
-                    .disk
-                    .as_ref()
-                    .map(|disk| disk.error.is_some() || disk.stalled.is_some()),
-                false => status
-                    .profiles
-                    .get(&member.node)
-                    .map(|profile| profile.disk_fails),
-            })
-            .collect();
+        let status = self.status;
+        let fails = status.failing_disks();
         let none_persists = fails.contains(&Some(true)) && !fails.contains(&Some(false));
         // A read replica only lists its source.
         if !none_persists || status.is_reader || !holds!("failure-of-all-disks-is-reported") {
@@ -335,5 +320,18 @@ fn cause_and_fix(reason: ExpiredValuesKept) -> (&'static str, &'static str) {
             "Check the clocks. Then bring the other members back, or remove \
              those that are gone permanently",
         ),
+    }
+}
+
+impl StoreStatus {
+    /// Returns for each running member whether its disk fails, if we know.
+    pub(crate) fn failing_disks(&self) -> Vec<Option<bool>> {
+        let running = self.members.iter().filter(|it| it.state.is_alive());
+        running
+            .map(|member| match member.node == self.replica.node {
+                true => (self.disk.as_ref()).map(|it| it.error.is_some() || it.stalled.is_some()),
+                false => self.profiles.get(&member.node).map(|it| it.disk_fails),
+            })
+            .collect()
     }
 }
