@@ -174,9 +174,11 @@ fn messages_beyond_the_quota_are_counted_and_a_problem() {
     let mut client = a.connect();
     wait_until("the node is healthy", || a.check().0 == Some(0));
     assert_eq!(a.metric(METRIC), 0);
-    let publish = format!("PUBLISH news {}", "x".repeat(50_000));
+    // Messages expire, so a slow publisher of smaller ones would never fill the quota of 1 MB.
+    let publish = dd_testkit::redis::request(&[b"PUBLISH", b"news", &vec![b'x'; 1_000_000]]);
     wait_until("a message is not relayed", || {
-        client.ask(&publish).unwrap();
+        client.send(&publish).unwrap();
+        client.reply().unwrap();
         a.metric(METRIC) > 0
     });
     assert_eq!(a.metric(METRIC), 1);
