@@ -56,8 +56,11 @@ pub(super) fn run(nodes: &mut Nodes) -> Result<()> {
         let peak = nodes.take_peaks()?;
         println!("{what}, {CONCURRENT_REQUESTS} at once: the node took {peak:.0} MiB.");
     }
+    Ok(())
+}
 
-    // The default limit is 4.2 times as high.
+/// Like [`run`], with the default size limit, which is 4.2 times as high.
+pub(super) fn run_with_default_limit(nodes: &mut Nodes) -> Result<()> {
     for (number, live) in [1_000_000, MAX_DECODED / 10 * 42].into_iter().enumerate() {
         let import = Import::new(nodes, &format!("{DEFAULT_LIMIT}{number}"), true, live, 0)?;
         let what = format!("{live} numbers, with the default limit");

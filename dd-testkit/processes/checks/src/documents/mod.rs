@@ -29,7 +29,8 @@ const MAX_REQUESTS: usize = 8;
 const BYSTANDER_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn run() -> Result<()> {
-    let mut nodes = Nodes::start([&*std::env::current_exe()?; 3])?;
+    let program = std::env::current_exe()?;
+    let mut nodes = Nodes::start([&*program; 3])?;
     let (addresses, is_over) = (nodes.addresses.clone(), AtomicBool::new(false));
     scope(|scope| {
         let bystander = scope.spawn(|| keep_syncing(&addresses, &is_over));
@@ -46,6 +47,12 @@ pub(crate) fn run() -> Result<()> {
         result
     })?;
     nodes.take_peaks()?;
+    println!("No node took more than {:.0} MiB.", nodes.highest_peak);
+
+    // The allocator keeps freed memory, so each size limit is measured on its own nodes.
+    drop(nodes);
+    let mut nodes = Nodes::start([&*program; 3])?;
+    imports::run_with_default_limit(&mut nodes)?;
     println!("No node took more than {:.0} MiB.", nodes.highest_peak);
     Ok(())
 }
