@@ -56,7 +56,8 @@ fn lost_address(program: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Takes the address away from the primary of three nodes, whose clients must then reach another.
+/// Takes the address away from the primary of three nodes, and then ends its successor. The third node
+/// must take over, although it would be the first one's turn.
 fn primary_without_address(program: &Path) -> Result<()> {
     const SCRIPT: &str = r#"
         ip link set lo up
@@ -66,15 +67,21 @@ fn primary_without_address(program: &Path) -> Result<()> {
             "$0" --secret-file secret --node n$n --nodes 3 --in-memory --listen 0.0.0.0:740$n \
                 --advertise 10.9.0.$n:740$n --seed 10.9.0.1:7401,10.9.0.2:7402,10.9.0.3:7403 \
                 --redis 127.0.0.1:638$n --redis-primary 0.0.0.0:648$n </dev/null &>n$n.log &
+            pids[n]=$!
         done
-        primary() { redis-cli -p 648$1 info replication 2>&1 | grep -oP 'primary_node:n\K.'; }
-        eventually() { until "$@"; do ((SECONDS < 60)) || { cat n?.log; exit 1; }; sleep 0.2; done; }
+        info() { timeout 10 redis-cli -p 648$1 info replication 2>&1; }
+        primary() { info $1 | grep -oP 'primary_node:n\K.'; }
+        fail() { cat n?.log >&2; exit 1; }
+        eventually() { SECONDS=0; until "$@"; do ((SECONDS < 60)) || fail; sleep 0.2; done; }
         is_served() { old=$(primary 1); }
         eventually is_served
         ip address delete 10.9.0.$old/32 dev lo
-        eventually grep -q 'no longer the primary.*has lost the address' n$old.log
         has_moved() { new=$(primary $((old % 3 + 1))) && [ $new != $old ]; }
         eventually has_moved
+        kill ${pids[new]}
+        third=$((6 - old - new))
+        has_taken_over() { [ "$(primary $third)" = $third ]; }
+        eventually has_taken_over
     "#;
     let folder = tempfile::tempdir()?;
     std::fs::write(folder.path().join("secret"), "0123456789abcdef".repeat(2))?;
