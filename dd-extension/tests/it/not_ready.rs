@@ -281,6 +281,10 @@ mod slow {
         };
         c.create(&mut record).await.unwrap();
         outlast_grace_period(&mut cluster).await;
+        // A node that knows that it is cut off makes no attempt that the store could remember.
+        cluster.isolate("c");
+        assert!(c.load(&record.id).await.unwrap().is_some());
+        cluster.heal();
         assert!(c.delete(&record.id).await.is_err());
         sleep(MAX_WAIT).await;
         assert!(c.load(&record.id).await.unwrap().is_some());
