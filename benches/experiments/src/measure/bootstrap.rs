@@ -67,6 +67,7 @@ impl Bootstrap {
         let full: Vec<Node> = (0..usize::from(self.full))
             .map(|at| Node::start(at, &addresses[..usize::from(self.full)]))
             .collect::<Result<_>>()?;
+        threads::ready(&full)?;
         self.fill(&full[0])?;
         equal(&full)?;
         self.remove(&full)?;

@@ -56,7 +56,10 @@ impl Large {
             Some(relays) => Node::start_behind(at, relays, config),
             None => Node::start_with(at, &addresses, config),
         };
-        let (a, b) = (start(0)?, start(1)?);
+        // Empty nodes are only ready once all their peers have started. The third returns later.
+        let (a, b, c) = (start(0)?, start(1)?, start(2)?);
+        threads::ready([&a, &b, &c])?;
+        c.stop()?;
         let small = self.small.begin();
         report.row(row("a to b: no other load", &small.alone((&a, &b))?))?;
 
@@ -84,6 +87,7 @@ impl Large {
     }
 
     fn arrive(&self, node: &Node, letter: &str) -> Result<()> {
+        threads::ready([node])?;
         let mut keys = (0..self.keys)
             .map(|at| LARGE.key(format!("{at:08}")))
             .peekable();

@@ -114,6 +114,13 @@ pub(super) fn until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Resu
     Ok(())
 }
 
+/// Waits until all `nodes` have loaded the data.
+pub(super) fn ready<'a>(nodes: impl IntoIterator<Item = &'a Node> + Clone) -> Result<()> {
+    until("the nodes are ready", || {
+        Ok(nodes.clone().into_iter().all(|node| node.store.is_ready()))
+    })
+}
+
 /// Waits until all `nodes` have seen the same events. Fails if their states then differ.
 pub(super) fn equal<'a>(nodes: impl IntoIterator<Item = &'a Node> + Clone) -> Result<()> {
     until("the nodes have converged", || {
