@@ -321,8 +321,11 @@ impl Lists {
     fn delete(&mut self, tab: &Tab, offline: &Tab) -> Result<()> {
         self.browser.block(offline, &[SERVER])?;
         self.add(offline, "unsent")?;
-        let delete = "void fetch('lists/tasks-1', {method: 'DELETE'})";
+        let delete = "void fetch('lists/tasks-1', {method: 'DELETE'})\
+            .then((it) => it.text(), String).then((error) => window.refusal = error)";
         self.browser.run(tab, delete)?;
+        self.browser
+            .wait(tab, "window.refusal ?? null", &json!(""))?;
         self.says(tab, "was deleted")?;
         self.browser.block(offline, &[])?;
         self.browser.reload(offline)?;
