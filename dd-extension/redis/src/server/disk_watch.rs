@@ -14,8 +14,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps [`Shared::do_all_disks_fail`] up to date. Returns at once on a node without a disk.
 pub(super) async fn watch_disks(shared: Arc<Shared>) {
+    if !shared.has_disk || !holds!("failure-of-all-disks-refuses-writes") {
+        return;
+    }
     let mut did_fail = false;
-    while shared.has_disk && holds!("failure-of-all-disks-refuses-writes") {
+    loop {
         sleep(POLL_INTERVAL).await;
         let do_fail = shared.raw.do_all_disks_fail().await;
         // One reading is not enough, because a commit looks stalled after a pause of the process.
