@@ -152,7 +152,8 @@ impl ByteStore {
         Ok(DiskStatus::of(store, &store.replica.blocking_read()))
     }
 
-    /// Returns whether the disks of all running members are known to fail.
+    /// Returns whether the disks of all running members are known to fail. This has no stable API.
+    #[doc(hidden)]
     pub async fn do_all_disks_fail(&self) -> bool {
         let store = &self.0.inner;
         if store.is_reader || !store.disk.as_ref().is_some_and(|disk| disk.is_sick()) {
