@@ -6,7 +6,8 @@
 //!
 //! So a candidate tells the members when it is waiting, and the first voter by name gives the turn to
 //! the next one as soon as all running members have a vote. The turn is only advice. A candidate that
-//! gets none, for example from an older version, decides by itself a little later.
+//! gets none, for example from an older version, decides by itself a little later. It only waits
+//! for a turn if it can reach the member that gives them.
 //!
 //! A candidate only says that it no longer waits in reply to a turn. If it said so earlier, that turn
 //! could still reach it after the next one was given.
@@ -64,9 +65,18 @@ impl Swim {
         side.is_majority() && self.live_members().all(has_vote)
     }
 
-    /// Returns whether this is the first running member by name.
+    /// Returns the first running member by name.
+    fn turn_giver(&self) -> Option<&NodeId> {
+        self.live_members().min()
+    }
+
     pub(super) fn gives_turns(&self) -> bool {
-        !self.stage.is_candidate() && self.live_members().min() == Some(&self.local)
+        !self.stage.is_candidate() && self.turn_giver() == Some(&self.local)
+    }
+
+    pub(super) fn can_get_turn(&self) -> bool {
+        let is_connected = |giver| self.connected.contains_key(giver);
+        self.turn_giver().is_none_or(is_connected) || !holds!("turn-needs-connection")
     }
 
     /// Gives the next candidate its turn, if that is up to this node and the cluster is ready.

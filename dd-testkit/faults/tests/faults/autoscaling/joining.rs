@@ -180,6 +180,20 @@ fn a_pod_that_alone_lists_a_dead_one_becomes_ready() {
 }
 
 #[test]
+fn a_pod_does_not_wait_for_a_turn_that_cannot_reach_it() {
+    run(1, async |fleet| {
+        grow_to(fleet, 5).await;
+        fleet.wait(5).await;
+        let new = fleet.start(1, Load::Fast)[0];
+        // With this seed, pod 0 is first by name, and gives the turns.
+        fleet.cut_link(new, 0);
+        // The new pod waits 10 s for that member's data, and then pauses for less than a second.
+        fleet.wait(11).await;
+        assert!(fleet.serves(new));
+    });
+}
+
+#[test]
 fn pods_keep_waiting_for_their_turns_while_others_join() {
     run(1, async |fleet| {
         // Over these links, the turns take 25 s in all.
