@@ -5,6 +5,7 @@ mod atomic_groups;
 mod cases;
 mod clock;
 mod collection;
+mod compiler_messages;
 mod context;
 mod cow_map;
 mod crowded;

@@ -111,8 +111,9 @@ impl Swim {
             ));
         }
         let present = self.connected.len() + 1;
-        let may_lower_bar =
-            self.majority_period.contains(&now) && Side::new(present, nodes).is_majority();
+        let is_allowed =
+            self.majority_period.contains(&now) || !holds!("majority-bootstraps-only-on-request");
+        let may_lower_bar = is_allowed && Side::new(present, nodes).is_majority();
         let delay = match self.check_bootstrap(present, nodes) {
             Ok(()) => ALL_PRESENT_DELAY,
             Err(_) if may_lower_bar => MAJORITY_PRESENT_DELAY,

@@ -153,7 +153,7 @@ impl Swim {
         }
         let members = self.seeds.named().filter(|it| self.roster.has_member(it));
         !self.has_disk
-            || members.count() >= nodes
+            || members.count() >= nodes && holds!("added-node-with-disk-leaves")
             || !holds!("disks-leave-only-beside-named-members")
     }
 

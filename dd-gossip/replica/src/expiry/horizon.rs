@@ -110,8 +110,9 @@ impl KnownExtensions {
         // The deadline has overridden all extensions from before it was set. Deadlines are rounded up
         // and `set_at` is rounded down, so allow one more millisecond.
         let set_at = expiry_timestamp(contents).map_or(0, |it| Timestamp::from_bits(it).millis());
+        let rounding = u64::from(holds!("short-ttl-allows-for-rounding"));
         believed_until >= Some(expiry.clock.to_local_time(deadline))
-            || deadline <= set_at.saturating_add(millis(SLACK) + 1)
+            || deadline <= set_at.saturating_add(millis(SLACK) + rounding)
             || self
                 .unshared_keys
                 .as_ref()

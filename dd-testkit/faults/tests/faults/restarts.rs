@@ -80,7 +80,9 @@ fn a_cut_off_member_of_four_is_removed_and_returns_with_its_writes() {
             cluster.wait(5).await;
         }
         cluster.wait(70).await;
-        assert_eq!(member(cluster, 2).await.state, MemberState::Removed);
+        let removed = member(cluster, 2).await;
+        assert_eq!(removed.state, MemberState::Removed);
+        assert!(removed.may_return, "its writes must not be sealed");
         cluster.heal();
         cluster.wait(15).await;
         assert_eq!(member(cluster, 2).await.state, MemberState::Up);
