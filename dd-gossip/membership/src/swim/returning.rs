@@ -117,6 +117,28 @@ impl Swim {
         self.send_summary(from, true);
     }
 
+    /// Makes a new candidate fetch the roster again if it lists `peer` with this `generation`, although
+    /// that has turned out to be removed. The members ignore the entries that `peer` has given us, and
+    /// only admit us if the lists are equal.
+    pub(super) fn distrust_roster_of_removed_member(
+        &mut self,
+        now: Time,
+        peer: &NodeId,
+        generation: u64,
+    ) {
+        let is_listed = |entry: &Entry| entry.gone.is_none() && entry.generation == generation;
+        if self.stage.is_candidate()
+            && !self.candidate.is_returning
+            && self.roster.get(peer).is_some_and(is_listed)
+            && holds!("removed-member-spoils-its-roster")
+        {
+            // No member is lost, and the next roster may be stale too.
+            let lost = std::mem::take(&mut self.candidate.lost_members);
+            self.search_again(now);
+            self.candidate.lost_members = lost;
+        }
+    }
+
     /// Returns whether a member's entries replace ours, even if they are older. Other removed nodes
     /// may have given us their new entries, which we must not pass on when we are admitted.
     pub(super) fn adopts_roster(&self) -> bool {
