@@ -27,6 +27,8 @@ struct Fence<'s> {
     number: u64,
     /// The highest key version that the fence covers.
     version: u64,
+    /// Our last event that it covers, or 0 without an epoch.
+    last_event: u64,
     delivered: Option<Delivered<'s>>,
 }
 
@@ -106,6 +108,7 @@ impl Tenure {
         let version = versions.map_or(0, |it| it.latest());
         let delivery = async {
             self.verify().await?;
+            let last_event = self.enter_epoch().await?;
             let delivered = match holds!("fence-confirms-writes") {
                 true => Some(store.delivered(config.quorum()).await?),
                 false => None,
@@ -114,6 +117,7 @@ impl Tenure {
             Ok(Fence {
                 number,
                 version,
+                last_event,
                 delivered,
             })
         };
@@ -156,6 +160,7 @@ impl Tenure {
         match self.unless_retried(outcome).await? {
             Some(()) => fences.pass(fence.number, fence.version, |time| {
                 self.candidate.record_fence(time);
+                self.epoch.record_fence(fence.last_event);
             }),
             None => drop(fences.rounds.request()),
         }

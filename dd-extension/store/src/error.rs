@@ -86,7 +86,9 @@ impl StoreError {
             }
             Self::OutOfMemory { .. } | Self::MemoryCeiling => ErrorKind::Full,
             Self::Stopped => ErrorKind::Stopped,
-            Self::Update(UpdateError::ReadOnly) | Self::InsideClosure => ErrorKind::Other,
+            Self::Update(UpdateError::ReadOnly | UpdateError::NotPrimary) | Self::InsideClosure => {
+                ErrorKind::Other
+            }
             Self::OtherType { .. } | Self::Payload(_) => ErrorKind::Other,
             Self::Update(_) => ErrorKind::Invalid,
         }

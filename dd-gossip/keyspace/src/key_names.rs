@@ -33,6 +33,12 @@ pub const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";
 pub const PROFILES: &[u8] = b"\0profiles";
 /// The key that holds the term of the primary.
 pub const PRIMARY: &[u8] = b"\0primary";
+/// The key that holds the latest term whose primary has begun to serve, with the events that it had.
+pub const EPOCH: &[u8] = b"\0epoch";
+/// The key that records up to which of its events the latest primary has passed a fence.
+pub const CONFIRMED: &[u8] = b"\0confirmed";
+/// The key that lists the processes which acknowledge no write without a fence.
+pub const STRICT: &[u8] = b"\0strict";
 /// The key that holds the term of each role.
 pub const ROLES: &[u8] = b"\0roles";
 /// The key that records the last key merged from each set-aside file.

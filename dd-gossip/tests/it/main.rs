@@ -17,6 +17,7 @@ mod damaged_packets;
 mod deadline_index;
 mod determinism;
 mod disk;
+mod epochs;
 mod event_logs;
 mod eviction;
 mod expiry;

@@ -37,6 +37,8 @@ pub(crate) struct Diagnostics {
     /// Peers that had a different state after the same events, and when that was first detected.
     pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
     pub(crate) repairs: Mutex<VecDeque<Repair>>,
+    /// How often the replica has discarded late writes.
+    pub(crate) discards: AtomicU64,
     /// What is wrong with each of the password, token and secret files of the node.
     pub(crate) secret_file_warnings: Mutex<BTreeMap<PathBuf, String>>,
     /// The password, token and secret files from which the node accepts two secrets.

@@ -32,6 +32,10 @@ pub enum UpdateError {
     /// This node is a read replica.
     #[error("this node is a read replica: write to a member of the cluster")]
     ReadOnly,
+    /// Only the primary may change this key.
+    #[doc(hidden)]
+    #[error("this node is not the primary: write through the Redis port")]
+    NotPrimary,
     /// This node is a candidate that has not become a member yet.
     #[error("this node is still loading the data: retry later, or use another node")]
     NotReady,

@@ -27,6 +27,7 @@ pub(crate) const FEATURES: u8 = 13;
 pub(crate) const STANDING: u8 = 20;
 pub(crate) const CONFIRM: u8 = 17;
 pub(crate) const REPLY: u8 = 18;
+pub(crate) const EPOCH: u8 = 24;
 
 /// Maximum number of frames in a sync that the receiver buffers and applies atomically.
 pub(crate) const SHORT_SYNC_FRAMES: usize = 16;
