@@ -44,6 +44,7 @@ pub(crate) async fn run(world: Rc<World>) {
             }
         }
         for node in world.running_nodes() {
+            (world.process(node).iter()).for_each(|process| process.follow_discards(now));
             world.update_health(node);
             world.update_completeness(node);
             world.record_generation(node);
@@ -111,7 +112,8 @@ impl World {
         let excuse = self.machines[node].may_be_sealed.get();
         let was_sealed = !status.repairs.is_empty() && status.repairs.iter().all(is_harmless);
         let excuse = excuse.filter(|_| was_sealed);
-        let is_intact = process.first_replica() == Some(store.replica_id());
+        let has_only_discarded = store.discards() > 0 && status.repairs.is_empty();
+        let is_intact = process.first_replica() == Some(store.replica_id()) || has_only_discarded;
         self.expect_unless(excuse, is_intact, RESET, (node, &status.repairs));
         self.expect(
             status.diverged.is_empty(),

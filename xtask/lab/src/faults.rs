@@ -49,9 +49,9 @@ impl Faults {
         if self.workload.is_some()
             && swarm
                 .as_ref()
-                .is_some_and(|it| it.kind == SwarmKind::Scaling)
+                .is_some_and(|it| matches!(it.kind, SwarmKind::Scaling | SwarmKind::Strict))
         {
-            bail!("scaling seeds have their own workload: omit --workload");
+            bail!("scaling and strict seeds have their own workloads: omit --workload");
         }
         let index = workload_names().position(|name| Some(name) == self.workload.as_deref());
         let run = |seed| {

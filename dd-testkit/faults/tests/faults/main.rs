@@ -14,6 +14,7 @@ mod harness;
 mod jobs;
 mod kept_values;
 mod lasting_faults;
+mod late_writes;
 mod leadership;
 mod loads;
 mod memory;

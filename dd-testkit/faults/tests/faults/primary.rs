@@ -56,7 +56,7 @@ pub(crate) async fn admitted(cluster: &Script, node: usize) -> Connection {
 }
 
 /// Waits until the primary port of `node` serves clients, and returns how long that took.
-async fn time_until_served(cluster: &Script, node: usize) -> Duration {
+pub(crate) async fn time_until_served(cluster: &Script, node: usize) -> Duration {
     let start = Instant::now();
     loop {
         let mut connection = cluster.connect_to_primary_port(node);

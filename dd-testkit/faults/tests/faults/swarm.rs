@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use dd_fault_test::{Report, Swarm, SwarmKind};
 
 /// Cheap seeds that cover the deployments between them. Those over QUIC don't replay exactly.
-const SEEDS: [(SwarmKind, u64); 5] = [
+const SEEDS: [(SwarmKind, u64); 6] = [
     (SwarmKind::Mixed, 4),
     (SwarmKind::Mixed, 11),
     (SwarmKind::Mixed, 18),
     (SwarmKind::Registry, 8),
     (SwarmKind::Regions, 9),
+    (SwarmKind::Strict, 1),
 ];
 
 fn pass(swarm: &Swarm, seed: u64) -> Report {
@@ -46,6 +47,16 @@ fn seeds_pass_in_every_deployment() {
     ] {
         assert!(campaign.count(name) > 0, "add a seed with this: {name}");
     }
+}
+
+#[test]
+fn a_new_node_that_has_met_a_removed_member_does_not_delay_its_return() {
+    let skipped = [0, 4, 5, 7, 8, 9, 15, 16, 17, 18];
+    pass_shortened(
+        8_000_444,
+        &skipped,
+        &["JoinMinority: [0, 3, 4]", "RemoveAndReturn: n0"],
+    );
 }
 
 #[test]
