@@ -35,9 +35,8 @@ pub const PROFILES: &[u8] = b"\0profiles";
 pub const PRIMARY: &[u8] = b"\0primary";
 /// The key that holds the latest term whose primary has begun to serve, with the events that it had.
 pub const EPOCH: &[u8] = b"\0epoch";
-/// The key that records up to which of its events the latest primary has passed a fence.
-pub const CONFIRMED: &[u8] = b"\0confirmed";
-/// The key that lists the processes which acknowledge no write without a fence.
+/// The key that lists the processes which acknowledge no write without a fence, each with the last
+/// of its events that has passed one.
 pub const STRICT: &[u8] = b"\0strict";
 /// The key that holds the term of each role.
 pub const ROLES: &[u8] = b"\0roles";

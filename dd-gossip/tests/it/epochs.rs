@@ -186,6 +186,22 @@ fn a_primary_that_lacks_confirmed_writes_erases_none() {
 }
 
 #[test]
+fn confirmed_writes_that_were_merged_outlast_the_next_failover() {
+    let mut net = cluster();
+    write_late(&mut net);
+    confirm(&mut net, "a");
+    serve(&mut net, "b", 2);
+    isolate(&mut net, "c");
+    reason_to_merge(&mut net);
+    set(&mut net, "b", "later", 1, None);
+    net.run_millis(SECOND);
+    net.take("b");
+    serve(&mut net, "c", 3);
+    meet(&mut net, "a", "c");
+    assert!(!discards(&mut net, "a") && stores(&net, "c", "late"));
+}
+
+#[test]
 fn the_last_copy_of_an_active_active_write_is_not_discarded() {
     let mut net = cluster_with(|net| configure(net, "c", false));
     isolate(&mut net, "b");

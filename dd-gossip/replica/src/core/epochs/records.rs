@@ -1,9 +1,8 @@
 //! Reads and writes the reserved keys of epochs.
 
-use crdt_core::kernel::Dot;
 use crdt_core::kernel::codec::{Reader, Writer};
-use crdt_core::{Context, Crdt, LwwMap, MaxRegister, OrSet, ReplicaId, Timestamp, holds};
-use dd_gossip_keyspace::key_names::{CONFIRMED, EPOCH, STRICT};
+use crdt_core::{Context, Crdt, LwwMap, MaxRegister, OrMap, ReplicaId, Timestamp, holds};
+use dd_gossip_keyspace::key_names::{EPOCH, STRICT};
 use dd_gossip_sync::wire::epoch::{Epoch, EpochReport};
 use dd_gossip_sync::wire::frame::MAX_CONTEXT;
 use dd_gossip_types::Time;
@@ -16,19 +15,18 @@ type Id = [u8; ReplicaId::LEN];
 /// The encoded basis of each epoch that no later one has replaced. It is a payload, because an
 /// element is too short for many origins.
 type Bases = LwwMap<(u64, Id), Vec<u8>>;
-/// An epoch, its primary's last confirmed event, and its last event while it served, or 0 until then.
-type Confirmed = MaxRegister<(u64, Id, u64, u64)>;
-/// The strict processes that have not been sealed.
-type Strict = OrSet<Id>;
+/// The strict processes that have not been sealed, each with the fields of its [`Progress`].
+type Strict = OrMap<Id, MaxRegister<(u64, u64, u64)>>;
 
-/// What the latest primary has recorded about its own events.
-#[derive(Clone, Copy)]
+/// What a strict process has recorded as the primary. All is 0 if it has never been one.
+#[derive(Clone, Copy, Default)]
 pub(super) struct Progress {
-    pub(super) epoch: Epoch,
-    /// The last event that a majority is known to have confirmed.
-    pub(super) confirmed: Dot,
-    /// The last event that can have changed a client's key, once the epoch is closed.
-    pub(super) end: Option<u64>,
+    /// The number of its latest epoch that has a record.
+    pub(super) epoch: u64,
+    /// Its last event that a majority is known to have confirmed.
+    pub(super) confirmed: u64,
+    /// Its last event that can have changed a client's key, or 0 while that epoch is open.
+    pub(super) end: u64,
 }
 
 impl Core {
@@ -45,25 +43,25 @@ impl Core {
         // An epoch whose basis can't be announced protects nothing, and its late writes merge.
         let basis = basis.ok().filter(|bytes| bytes.len() <= MAX_CONTEXT);
         let basis = basis.and_then(|bytes| Context::decode(&mut Reader::new(&bytes)).ok());
+        let basis = basis.filter(|it| self.has_seen(it) || !holds!("epoch-needs-its-basis"));
+        let confirmed = self.progress_of(primary).unwrap_or_default().confirmed;
         EpochReport {
             epoch,
-            basis: basis.filter(|it| self.has_seen(it) || !holds!("epoch-needs-its-basis")),
-            is_confirmed: self.progress().map(|it| it.epoch) == epoch,
+            is_confirmed: self.keys.context().is_sealed(primary)
+                || basis.as_ref().is_some_and(|it| confirmed > it.max(primary)),
+            basis,
         }
     }
 
-    pub(super) fn progress(&self) -> Option<Progress> {
-        let (number, primary, confirmed, end) = self.view::<Confirmed>(CONFIRMED).get()?;
-        let primary = ReplicaId::from_bytes(primary);
+    /// Returns `None` if `process` is not listed as strict.
+    pub(super) fn progress_of(&self, process: ReplicaId) -> Option<Progress> {
+        let register = self.view::<Strict>(STRICT).get(&process.to_bytes())?;
+        let (epoch, confirmed, end) = register.get()?;
         Some(Progress {
-            epoch: Epoch { number, primary },
-            confirmed: Dot::new(primary, confirmed),
-            end: (end > 0).then_some(end),
+            epoch,
+            confirmed,
+            end,
         })
-    }
-
-    pub(super) fn is_strict(&self, process: ReplicaId) -> bool {
-        self.view::<Strict>(STRICT).contains(&process.to_bytes())
     }
 
     /// Lists this process as strict, unless it has done so. That precedes its other events, so whoever
@@ -75,12 +73,12 @@ impl Core {
         }
         let (own, here) = (self.config.replica, self.keys.context());
         let is_sealed = |process: &Id| here.is_sealed(ReplicaId::from_bytes(*process));
-        let sealed = Vec::from_iter(self.view::<Strict>(STRICT).iter().filter(is_sealed));
+        let sealed = Vec::from_iter(self.view::<Strict>(STRICT).keys().filter(is_sealed));
         self.write_record::<Strict>(now, STRICT, |processes| {
             for process in &sealed {
                 processes.remove(process);
             }
-            processes.insert(&own.to_bytes());
+            processes.entry(&own.to_bytes()).raise(&(0, 0, 0));
         })?;
         self.epochs.is_listed = true;
         Ok(())
@@ -129,13 +127,8 @@ impl Core {
         if !std::mem::take(&mut self.epochs.is_open) || !holds!("closed-epoch-records-its-end") {
             return Ok(());
         }
-        let progress = self.progress();
-        let own = progress.filter(|it| Some(it.epoch) == self.epochs.own.epoch);
-        // An epoch without a confirmed event must not replace the record of an earlier one.
-        match own {
-            Some(it) => self.write_progress(now, it.confirmed.seq, self.last_own_event()),
-            None => Ok(()),
-        }
+        let progress = self.progress_of(self.config.replica).unwrap_or_default();
+        self.write_progress(now, progress.confirmed, self.last_own_event())
     }
 
     fn last_own_event(&self) -> u64 {
@@ -144,8 +137,9 @@ impl Core {
 
     fn write_progress(&mut self, now: Time, confirmed: u64, end: u64) -> Result<(), UpdateError> {
         let Epoch { number, primary } = self.epochs.own.epoch.ok_or(UpdateError::NotPrimary)?;
-        self.write_record::<Confirmed>(now, CONFIRMED, |register| {
-            register.raise(&(number, primary.to_bytes(), confirmed, end));
+        self.write_record::<Strict>(now, STRICT, |processes| {
+            let progress = (number, confirmed, end);
+            processes.entry(&primary.to_bytes()).raise(&progress);
         })?;
         self.read_epoch();
         Ok(())

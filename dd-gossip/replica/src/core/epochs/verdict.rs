@@ -155,18 +155,25 @@ impl Core {
         let here = self.keys.context();
         // A basis has no seals. A conflict with one leads to a reset of its own.
         let is_sealed = |origin| here.is_sealed(origin) || process.reported.is_sealed(origin);
-        let is_kept = |dot: Dot| dot.seq == 0 || is_sealed(dot.replica) || basis.contains(dot);
-        let progress = self.progress();
-        let end = progress.filter(|it| it.epoch == ours).and_then(|it| it.end);
-        let last = here.max(ours.primary).min(end.unwrap_or(u64::MAX));
-        if is_kept(Dot::new(ours.primary, last)) || !holds!("late-writes-are-discarded") {
+        let is_kept =
+            |origin, last| last == 0 || is_sealed(origin) || basis.contains(Dot::new(origin, last));
+        let progress = self.progress_of(ours.primary);
+        let ended = progress.filter(|it| it.epoch == ours.number && it.end > 0);
+        let last = ended.map_or(here.max(ours.primary), |it| it.end);
+        if is_kept(ours.primary, last) || !holds!("late-writes-are-discarded") {
             return Verdict::Merge;
         }
         if !peer.member || process.catch_up.first_context.is_none() {
             return Verdict::Refuse;
         }
-        let mut beyond = here.without(basis).map(|(origin, ..)| origin);
-        let reason = if progress.is_some_and(|it| !is_kept(it.confirmed))
+        // The origins whose events a discard would lose, with what they have recorded.
+        let lost = || {
+            let origins = here.without(basis).map(|(origin, ..)| origin);
+            let origins = origins.filter(|origin| !is_sealed(*origin));
+            origins.map(|origin| (origin, self.progress_of(origin)))
+        };
+        let reason = if lost()
+            .any(|(origin, it)| it.is_some_and(|it| !is_kept(origin, it.confirmed)))
             && holds!("confirmed-writes-are-not-discarded")
         {
             "the new primary lacks acknowledged writes"
@@ -174,7 +181,7 @@ impl Core {
             "the new primary belongs to another cluster"
         } else if !self.settings.is_strict && !self.is_reader() {
             "this node is active-active"
-        } else if beyond.any(|it| !is_sealed(it) && !self.is_strict(it))
+        } else if lost().any(|(_, progress)| progress.is_none())
             && holds!("only-strict-events-are-discarded")
         {
             "this node also has writes of an active-active node that the new primary lacks"
