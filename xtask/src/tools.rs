@@ -29,6 +29,7 @@ const LAB: &[&str] = &[
     "faults",
     "sabotage",
     "exhaust",
+    "epochs",
     "costs",
     "laws",
     "mutants",

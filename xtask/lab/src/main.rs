@@ -2,6 +2,7 @@
 
 mod conformance;
 mod costs;
+mod epochs;
 mod exhaust;
 mod faults;
 mod laws;
@@ -32,6 +33,7 @@ enum Command {
     Sim(sim::Sim),
     Faults(faults::Faults),
     Exhaust(exhaust::Exhaust),
+    Epochs(epochs::Epochs),
     Costs(costs::Costs),
     Sabotage(sabotage::Sabotage),
     #[command(hide = true)]
@@ -47,6 +49,7 @@ fn main() -> ExitCode {
         Command::Sim(sim) => sim.run(),
         Command::Faults(faults) => faults.run(),
         Command::Exhaust(exhaust) => exhaust.run(),
+        Command::Epochs(epochs) => epochs.run(),
         Command::Costs(costs) => costs.run(),
         Command::Sabotage(sabotage) => sabotage.run(),
         Command::SabotageSearch(search) => search.run(),
