@@ -11,6 +11,7 @@ use dd_store::types::kernel::Dot;
 use tokio::time::sleep;
 
 use crate::health::DELIVERY_TIME;
+use crate::process::Process;
 use crate::world::{Phase, World};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -100,6 +101,21 @@ impl World {
         store.is_some_and(|store| store.by_bytes().context().contains(event))
     }
 
+    /// Forgets the resets of a new node that was cut off while it loaded. The members don't wait for a
+    /// candidate before they seal, so it may have had to load again. Call this before it is ready.
+    pub(crate) fn forget_outdated_loads(&self, node: usize, process: &Process) {
+        let is_cut =
+            |member| (self.network).cut(self.name(node), self.name(member), process.started_at);
+        let status = process.store().and_then(|store| store.status().ok());
+        if node >= self.size
+            && process.ready_at.get().is_none()
+            && (0..self.size).find_map(is_cut).is_some()
+            && status.is_some_and(|status| status.repairs.is_empty())
+        {
+            process.forget_resets();
+        }
+    }
+
     /// Checks that the process of `node`, which is about to end, never had to reset its replica.
     pub(crate) fn check_resets(&self, node: usize) {
         let Some(process) = self.process(node) else {
@@ -109,6 +125,7 @@ impl World {
         let Some((store, Ok(status))) = process.store().map(|store| (store, store.status())) else {
             return;
         };
+        self.forget_outdated_loads(node, &process);
         let excuse = self.machines[node].may_be_sealed.get();
         let was_sealed = !status.repairs.is_empty() && status.repairs.iter().all(is_harmless);
         let excuse = excuse.filter(|_| was_sealed);

@@ -59,6 +59,12 @@ fn a_new_node_that_has_met_a_removed_member_does_not_delay_its_return() {
     );
 }
 
+/// In this seed, the members seal a restarted node while a candidate has only some of its events.
+#[test]
+fn a_candidate_that_is_cut_off_may_load_again() {
+    pass_shortened(8_001_071, &[], &["JoinAndSplit: [3, 4]", "WrongClock: n2"]);
+}
+
 #[test]
 fn a_seed_replays_and_can_skip_a_step() {
     let mut swarm = Swarm::new(SwarmKind::Registry);
