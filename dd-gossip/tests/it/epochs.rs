@@ -45,21 +45,25 @@ fn claim(net: &mut Net, name: &str, number: u64) -> Term {
         port: 1,
     };
     let now = net.now;
-    net[name].raise_term(now, &term).unwrap();
+    net[name].raise_term(now, &term).expect("the node writes");
     net.run_millis(100);
     term
 }
 
 fn open(net: &mut Net, name: &str, number: u64) {
     let (term, now) = (claim(net, name, number), net.now);
-    net[name].open_epoch(now, &term).unwrap();
+    net[name]
+        .open_epoch(now, &term)
+        .expect("the node holds the term");
     net.run_millis(100);
 }
 
 /// Records that all events of the primary `name` are confirmed.
 fn confirm(net: &mut Net, name: &str) {
     let (now, last) = (net.now, net[name].events_written());
-    net[name].record_confirmed(now, last).unwrap();
+    net[name]
+        .record_confirmed(now, last)
+        .expect("the node writes");
     net.run_millis(100);
 }
 
@@ -117,7 +121,10 @@ fn reason_to_merge(net: &mut Net) -> &'static str {
 
 fn try_write(net: &mut Net, name: &str) -> Result<(), UpdateError> {
     let (now, wall) = (net.now, wall(net));
-    net[name].update::<PnCounter, _, _>(now, wall, b"count", |it| Ok(it.add(1)))
+    net[name].update::<PnCounter, _, _>(now, wall, b"count", |it| {
+        it.add(1);
+        Ok(())
+    })
 }
 
 #[test]
@@ -252,7 +259,10 @@ fn an_epoch_without_its_basis_causes_no_discard() {
         now,
         Timestamp::ZERO,
         b"\0epoch",
-        |it| Ok(it.insert(&(2, primary.to_bytes()), &bytes.finish())),
+        |it| {
+            it.insert(&(2, primary.to_bytes()), &bytes.finish());
+            Ok(())
+        },
     );
     written.unwrap();
     net.put(Replica::restore(restarted("c", 2, &THREE), c.state(), now));

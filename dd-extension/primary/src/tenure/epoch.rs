@@ -8,7 +8,7 @@ use dd_store::UpdateError;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::tenure::{End, Tenure};
+use super::{End, Tenure};
 
 /// Minimum interval between two records of the confirmed writes. Each is a write itself.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);

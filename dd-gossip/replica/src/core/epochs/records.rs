@@ -34,7 +34,7 @@ impl Core {
     pub(super) fn stored_epoch(&self) -> EpochReport {
         // Most stores have no epoch, and this spares them the shape.
         let key = self.keys.store().root().children().get(EPOCH);
-        let last = key.and_then(|_| self.view::<Bases>(EPOCH).iter().last());
+        let last = key.and_then(|_| self.view::<Bases>(EPOCH).iter().next_back());
         let Some(((number, primary), basis)) = last else {
             return EpochReport::default();
         };
